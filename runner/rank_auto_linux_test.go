@@ -144,7 +144,8 @@ func TestAutoBudgetIsCappedByFreeGPUMemory(t *testing.T) {
 			choice:  backend.ForProfile(hardware.ForGPU("NVIDIA L4")),
 			backend: &backend.Rank{Device: fakeDevice{room: cuda.Room{Total: total, Unused: free}}},
 		}
-		if got, err := r.smallestMemory(train.RankEnv{HostRanks: 1, DeviceMemory: &train.DeviceMemory{Overhead: overhead}}); err != nil || got.GPU != want {
+		env := train.RankEnv{HostRanks: 1, DeviceMemory: &train.DeviceMemory{Overhead: overhead}}
+		if got, err := r.smallestMemory(env); err != nil || got.GPU != want {
 			t.Errorf("%d bytes free: budget %d, %v; want %d", free, got.GPU, err, want)
 		}
 	}

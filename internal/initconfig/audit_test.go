@@ -39,7 +39,7 @@ type outcome struct {
 
 var shellWordPattern = regexp.MustCompile(`'[^']*'|\S+`)
 
-// parseCommand reads a command of Config.command.
+// parseCommand reads a command of draft.command.
 func parseCommand(line string) (o Options) {
 	words := shellWordPattern.FindAllString(line, -1)
 	n := &o.Columns
@@ -63,14 +63,14 @@ func runInit(t *testing.T, o Options) (out outcome) {
 	c, err := New(t.Context(), o, func(format string, args ...any) { fmt.Fprintf(&log, format+"\n", args...) })
 	if err == nil {
 		defer c.Close()
-		out.stopped = c.undecided != nil
-		log.WriteString(strings.Join(slices.Concat(c.Notes, c.todo), "\n"))
-		out.fingerprint, out.examples = c.Data.Fingerprint, c.Data.Stats.Documents
-		out.first = strings.NewReplacer("<|im_start|>", "", `<|im_end|>\n`, "|", `\n`, " ", `\"`, `"`).Replace(c.firstExample())
-		for i := range c.Data.Train.Packs() {
-			pack := data.NewPack(c.Data.Train.Length())
+		out.stopped = c.measured.undecided != nil
+		log.WriteString(strings.Join(slices.Concat(c.draft.Notes, c.draft.todo), "\n"))
+		out.fingerprint, out.examples = c.draft.Data.Fingerprint, c.draft.Data.Stats.Documents
+		out.first = strings.NewReplacer("<|im_start|>", "", `<|im_end|>\n`, "|", `\n`, " ", `\"`, `"`).Replace(firstExample(c.draft))
+		for i := range c.draft.Data.Train.Packs() {
+			pack := data.NewPack(c.draft.Data.Train.Length())
 			pack.End = make([]int32, len(pack.IDs))
-			c.Data.Train.Read(0, i, pack)
+			c.draft.Data.Train.Read(0, i, pack)
 			out.packs = append(out.packs, pack)
 		}
 	} else {

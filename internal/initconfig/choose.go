@@ -3,310 +3,148 @@ package initconfig
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/data/chat"
-	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/data/sample"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
+	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 )
 
-// chooser decides which columns of one dataset are read, and checks that decision on the rows.
-type chooser struct {
-	config    *Config
-	set       *rowSet
-	generates bool // the objective is GRPO
+// valueChooser sets the keys that follow from the measured data, and checks the whole configuration.
+type valueChooser struct {
+	*draft
+	measured measurement
 }
 
-func (c *Config) chooser(set *rowSet) chooser { return chooser{c, set, c.cfg.Train.Generates()} }
-
-func (c chooser) notef(format string, args ...any) {
-	c.config.Notes = append(c.config.Notes, fmt.Sprintf(format, args...))
-}
-
-// guess completes names. Images alone get a question.
-func (c chooser) guess(names columns.Names) columns.Guess {
-	g := c.set.table.Guess(names, c.generates)
-	if g.Image != "" && g.Prompt == nil && g.Answers != nil {
-		g.Instruction = cmp.Or(g.Instruction, strings.Replace(c.set.table.ImagePrompt(g.Answer()), "this image", "this "+c.set.medium(), 1))
+func (vc valueChooser) choose(ctx context.Context, log func(string, ...any)) error {
+	if err := vc.scheduleRecipe(vc.Counts()); err != nil {
+		return err
 	}
-	return g
-}
-
-// isComplete reports whether names give a prompt, and an answer if the objective needs one.
-func (c chooser) isComplete(n columns.Names) bool {
-	if n.Prompt == nil {
-		return n.Image != "" && n.Instruction != "" && (n.Answers != nil || !c.needsAnswers())
+	if err := vc.checkVisionData(ctx, vc.Model); err != nil {
+		return exit.User(err)
 	}
-	return n.Answers != nil || n.Rejected == "" && (!c.needsAnswers() || c.set.table.CanBeChat(n.Prompt[len(n.Prompt)-1]))
-}
-
-func (c chooser) needsAnswers() bool {
-	return !c.generates || c.config.usesReward(reward.Answer) || c.config.usesReward(reward.IoU) || c.config.usesReward(reward.Point)
-}
-
-// choose completes set.names, and leaves them empty if a layout or the templates of --set read the rows.
-func (c chooser) choose(ctx context.Context) error {
-	set := c.set
-	switch keys := set.table.Keys(); {
-	case set.names.ShapesText():
-		return c.completeNames(ctx)
-	case c.config.imported != nil: // the recipe has said how the rows are read
-		return nil
-	case set.isMapped():
-		c.auditSettings()
-		return nil
-	case set.isGenerated():
-		return nil
-	case c.generates && columns.LayoutNamed(columns.XLAMRows).IsMarkedIn(keys):
-		return nil
-	case c.generates:
-		return c.choosePrompts(ctx)
+	vc.choosePortable()
+	if err := vc.chooseTrainedParts(ctx); err != nil {
+		return err
 	}
-	return c.chooseExamples(ctx)
-}
-
-// layout returns the names of the columns that the rows' layout reads, if that has both a prompt and a reply.
-func (c chooser) layout() (_ columns.Layout, _ columns.Names, found bool) {
-	layouts := columns.Layouts
-	if c.set.names.Image == "" && slices.Contains(c.set.table.Keys(), c.set.settings.TextKey) && c.set.settings.Rows == data.FormatAuto {
-		layouts = nil // plain text precedes them
+	vc.Volume.Images = imagefeed.Measure(vc.Model.Source, vc.Data)
+	if err := vc.ChooseSteps(ctx); err != nil {
+		return err
 	}
-	if !c.config.fixed["train.objective"] || c.config.cfg.Train.Objective == dpo {
-		layouts = slices.Concat(columns.PairLayouts, layouts)
+	if err := vc.check(ctx, log); err != nil {
+		return err
 	}
-	l, n, found := c.set.table.Layout(layouts)
-	n.Image = c.set.names.Image
-	return l, n, found
-}
-
-// chooseExamples is choose for supervised examples, pairs and plain text, without flags.
-func (c chooser) chooseExamples(ctx context.Context) error {
-	set := c.set
-	layout, own, hasLayout := c.layout()
-	lacksLayout := set.lacksLayout(ctx)
-	if hasLayout && !lacksLayout {
-		if own.Answers == nil {
-			if set.table.NeedsMapping(layout.Prompt) {
-				return c.unreadChatError(ctx, layout.Prompt)
-			}
-			if err := c.auditChats(ctx, own); err != nil {
-				return err
-			}
-		}
-		return c.auditLayout(ctx, own, layout.Marks...)
+	if vc.usesReward(reward.Python) || vc.hasTools() || vc.cfg.Train.GRPO.Advantages != "" {
+		vc.tryRewards(ctx, vc.notingTrainers(log))
 	}
-	g := c.guess(set.names)
-	sure := g.Sure && c.isComplete(g.Names)
-	each, _ := g.Each() // a guess passes through one list
-	switch {
-	case !lacksLayout && each != nil && c.isComplete(g.Names) && !slices.Contains(set.table.Keys(), "text") && !c.config.isFixed(set, "rows"):
-		return c.undecidedError(ctx, g) // the file is a document, and a layout would read only its list
-	case lacksLayout:
-		if g.OwnPrompt && !c.isComplete(g.Names) || g.ForRewards {
-			return fmt.Errorf("--data: the rows of %s have prompts, but no completions to imitate:\n%s\n"+
-				"if a column has them, name it with --answer-column\n%s, as in --reward answer or --reward FILE.py:FUNCTION", set.name(), set.table, chat.RewardHint)
-		}
-		if g.OwnPrompt && g.Rejected == "" && (!sure || slices.Contains(g.Prompt, "problem")) {
-			c.notef("%s", chat.RewardHint) // such datasets often have only the final answer
-		}
-	case !slices.Contains(set.table.Keys(), "text") || set.names.Image != "": // opening the data reports why it cannot be read
-		return nil
-	case g.Rejected != "" || !c.learnsBesideText(ctx, g):
-		c.noteUnread(set.table.Audit(columns.Names{Answers: []string{"text"}}))
-		return nil
-	default:
-		sure = sure || len(g.Prompt) == 1 && g.Answer() == "label"
-	}
-	if sure {
-		return c.adopt(ctx, g)
-	}
-	undecided := c.undecidedError(ctx, g)
-	if !lacksLayout || !c.isComplete(g.Names) {
-		return undecided
-	}
-	set.undecided, set.names = true, g.Names
-	c.config.undecided = exit.User(undecided)
-	c.config.todo = append(c.config.todo, undecided.Error())
+	vc.fitCallSequences(ctx)
+	vc.pinRecipe()
+	vc.skipUnseenBadRows()
 	return nil
 }
 
-// unreadChatError is undecidedError for a column that has the name of a chat, but not its form.
-func (c chooser) unreadChatError(ctx context.Context, column string) error {
-	g := c.guess(c.set.names)
-	if g.Answers == nil && g.Question != column { // it would train only a part of the column
-		g = columns.Guess{Names: c.set.names}
+// chooseTrainedParts decides between all weights and adapters.
+func (vc valueChooser) chooseTrainedParts(ctx context.Context) error {
+	asked := vc.Model.IsAdapter || vc.options.LoRA || vc.cfg.Train.LoRA.Rank > 0
+	if asked || vc.needsLoRA(vc.Model) {
+		if err := vc.useLoRA(asked); err != nil {
+			return err
+		}
 	}
-	return c.undecidedError(ctx, g)
+	if err := vc.inheritDropout(ctx); err != nil {
+		return err
+	}
+	return exit.User(vc.checkParts())
 }
 
-// choosePrompts is choose for GRPO, without flags.
-func (c chooser) choosePrompts(ctx context.Context) error {
-	g := c.guess(c.set.names)
-	if c.config.hasEnvironment() && (!g.OwnPrompt || !c.needsAnswers()) { // reset gets all columns
+// check finds the values of --set that conflict with chosen ones, and what a run would reject in GRPO's data.
+func (vc valueChooser) check(ctx context.Context, log func(string, ...any)) error {
+	if vc.cfg.Train.Generates() {
+		if err := vc.checkRewards(ctx, log); err != nil {
+			return err
+		}
+	}
+	if len(vc.todo) > 0 {
 		return nil
 	}
-	// A bare question gets its passage and options, unless a Python reward may be what reads them.
-	isBare := slices.Contains(columns.TaskPrompts[1:], g.Question) && !c.config.usesReward(reward.Python)
-	if g.OwnPrompt && (!c.needsAnswers() || g.OwnAnswer) && (g.Needed == nil || !isBare) {
-		own := columns.Names{Prompt: c.set.table.PromptOf(g.Question), Image: g.Image}
-		if c.needsAnswers() || g.HasTask {
-			own.Answers = g.Answers
-		}
-		return c.auditLayout(ctx, own)
+	if err := cmp.Or(vc.checkRecipeWarmup(), vc.binding.Check(), vc.checkWarmup()); err != nil {
+		return exit.User(err)
 	}
-	sure := g.Sure && c.isComplete(g.Names)
-	if !c.needsAnswers() && !g.HasTask {
-		g.Answers = nil
-	}
-	if !sure {
-		return c.undecidedError(ctx, g)
-	}
-	if added := g.Without(c.set.table.PromptOf(g.Question)).Prompt; g.OwnPrompt && len(added) > 0 {
-		c.notef("the prompt also has %s; to leave that out:\n  %s", columnList(added), c.config.command(g.Without(added))+c.preview(g.Without(added)))
-	}
-	return c.adopt(ctx, g)
+	return exit.User(vc.checkCacheTokens())
 }
 
-// adopt uses a guess that the names and values leave no doubt about.
-func (c chooser) adopt(ctx context.Context, g columns.Guess) error {
-	a := c.set.table.Audit(g.Names)
-	if a.Needed != nil {
-		return c.neededError(ctx, g.Names, a, c.config.command(g.Names)+c.preview(g.Names))
+// fitCallSequences shortens the sequences to the longest call if only those fit the example cluster.
+func (vc valueChooser) fitCallSequences(ctx context.Context) {
+	if !vc.hasEpisodeFunction() || vc.fixed["data.sequence_length"] {
+		return
 	}
-	c.set.names = g.Names
-	c.noteChoice(g.Names)
-	c.noteOmissions(ctx, g.Names, a)
-	return nil
+	if _, err := vc.clusterJob(ctx); err == nil {
+		return
+	}
+	call := vc.cfg.Train.GRPO.MaxPromptLength + vc.cfg.Train.GRPO.MaxCompletionLength
+	if _, err := vc.clusterJob(ctx, fmt.Sprint("data.sequence_length=", call)); err == nil {
+		vc.set("data.sequence_length", call, "the longest call; with more memory than an L4's, twice that trains faster")
+	}
 }
 
-// noteChoice names the columns that init has chosen.
-func (c chooser) noteChoice(n columns.Names) {
-	var parts []string
-	add := func(role string, paths ...string) {
-		if len(paths) > 0 && paths[0] != "" {
-			parts = append(parts, role+" from "+columnList(paths))
-		}
-	}
-	add("the "+c.set.medium()+"s", n.Image)
-	add("the prompt", n.Prompt...)
-	add("the answer", n.Answers...)
-	add("the rejected one", n.Rejected)
-	c.notef("reading %s: %s", c.set.name(), strings.Join(parts, "; "))
+// choosePortable sets the values that adapt to the hardware.
+func (vc valueChooser) choosePortable() {
+	vc.set("train.precision", "auto", "bf16 on GPUs, f32 on CPUs")
+	vc.set("train.export", "auto", "bf16 for a bf16 base, rounded so that servers keep the training")
+	vc.set("scaling.sharding.strategy", fsdp.AutoStrategy, "the fastest sharding and micro-batch that fit in memory")
+	vc.set("scaling.sharding.reduce_dtype", "auto", "bf16 on GPUs, which halves gradient traffic")
+	vc.set("scaling.nccl.require", "auto", "GPU nodes must use EFA; set any on a cluster without it")
+	vc.set("run.checkpoint.final", "auto", "skips the last checkpoint where deploy run would delete it with the cluster")
 }
 
-// learnsBesideText reports whether rows with a column "text" are examples, and names the other way to read them.
-func (c chooser) learnsBesideText(ctx context.Context, g columns.Guess) bool {
+// checkParts checks the keys that choose what trains against the model. It follows useLoRA.
+func (vc valueChooser) checkParts() (err error) {
+	if t := vc.cfg.Train; len(t.Freeze)+len(t.Unfreeze) > 0 || t.Vision.Train {
+		_, err = t.ResolveModel(vc.Model.Local)
+	}
+	return err
+}
+
+// skipUnseenBadRows keeps a bad row outside the sample from ending the job on its GPUs.
+func (vc valueChooser) skipUnseenBadRows() {
+	if vc.Volume.Sampled && !vc.CountsTokens() {
+		vc.set("data.bad_rows", "skip", "only a sample was checked; the run and its report count the skipped rows")
+	}
+}
+
+// inheritDropout follows the choice of the objective and of LoRA.
+func (vc valueChooser) inheritDropout(ctx context.Context) error {
+	open := slices.DeleteFunc(vc.openKeys(), func(key string) bool { return key != trained.DropoutKey })
+	_, err := vc.inherit(ctx, vc.cfg, open)
+	return err
+}
+
+// checkVisionData rejects training the vision encoder on data that is known to have no images.
+func (vc valueChooser) checkVisionData(ctx context.Context, m *defaults.Model) error {
 	switch {
-	case !slices.Contains(g.Prompt, "text") || g.Answers == nil:
-		return false
-	case g.HasTask:
-		c.notef("the model learns %s; to train on the text alone:\n  %s",
-			columnList(g.Answers), c.config.command(columns.Names{}, c.set.key("rows")+"="+plainText)+c.previewText())
-	default:
-		c.notef("the rows are trained as plain text, without their other columns%s", c.advice(ctx, "to learn "+columnList(g.Answers), g.Names))
+	case !vc.cfg.Train.TrainsVision() || len(vc.todo) > 0 || sample.ScaleOf(ctx).Sampled() ||
+		imagefeed.HasTrainingImages(vc.Data, m.Config.Vocab):
+		return nil
+	case m.IsAdapter:
+		return fmt.Errorf("the adapter %s also adapts the vision encoder, but no training row has an image; "+
+			"merge it with `gofsdp checkpoint export %[1]s DIR`, and train that model", m.Name)
+	case vc.options.TrainVision:
+		return errors.New("--train-vision: no training row has an image; name their column with --image-column, or leave out the flag")
 	}
-	return g.HasTask
+	return imagefeed.NoTrainingImages(vc.cfg.Train.Vision.Train)
 }
 
-// completeNames adds what the flags and --set leave open.
-func (c chooser) completeNames(ctx context.Context) error {
-	set := c.set
-	n, t := set.names, set.settings.Template
-	g := c.guess(n)
-	keepsPrompt := n.Instruction == "" && (g.OwnPrompt && g.Needed == nil || n.Answer() != "" && set.table.HoldsWholeChats(n.Answer()))
-	hasPrompt := n.Prompt != nil || t.Prompt != "" || keepsPrompt || n.Instruction != "" && n.Image != "" && !g.OwnPrompt
-	hasAnswer := n.Answers != nil || t.Completion+t.Chosen != "" || !c.needsAnswers()
-	if !hasPrompt {
-		n.Prompt, n.Instruction = g.Prompt, g.Instruction
+// checkWarmup rejects a warm-up of --set that exceeds the run, unless the steps are estimates.
+func (vc valueChooser) checkWarmup() error {
+	if vc.Steps == 0 || vc.Volume.Sampled || vc.hasStandIns() || !vc.fixed["train.warmup"] {
+		return nil
 	}
-	if !hasAnswer {
-		n.Answers, n.Rejected = g.Answers, g.Rejected
-	}
-	sure := g.Sure || hasAnswer && g.OwnPrompt && g.Doubtful == nil
-	if !(hasPrompt && hasAnswer) && !(sure && c.isComplete(g.Names)) {
-		return c.undecidedError(ctx, g)
-	}
-	set.names = n
-	if !hasPrompt || !hasAnswer {
-		c.noteChoice(n)
-	}
-	read := n
-	if n.Prompt == nil && t.Prompt == "" && keepsPrompt && g.OwnPrompt {
-		read.Prompt = set.table.PromptOf(g.Question)
-	}
-	a := set.table.Audit(read, c.readBySettings()...)
-	if a.Needed != nil && set.names.Prompt == nil && read.Prompt != nil || a.Needed != nil && !hasPrompt { // init chose the prompt
-		return c.neededError(ctx, read, a, c.config.command(read)+c.preview(read))
-	}
-	c.noteOmissions(ctx, read, a)
-	return nil
-}
-
-// columnPlaceholder stands in a printed command for a column that the user must name.
-const columnPlaceholder = "COLUMN"
-
-// undecidedError lists the columns, and gives the command for a guess that reads the rows.
-func (c chooser) undecidedError(ctx context.Context, g columns.Guess) error {
-	n, optional := g.Names, g.Doubtful
-	// Beside a named question, other prose may be another answer. Only evidence from the rows adds it again.
-	each, _ := g.Each() // the text that a list of questions shares is the answer to none
-	if without := n.Without(optional); each == nil && g.Question != "" && c.isComplete(without) {
-		n, optional = without, nil
-	}
-	var advice string
-	var failure error
-	if c.isComplete(n) {
-		needed := c.set.table.Audit(n).Needed
-		n, optional = c.set.table.With(n, needed), slices.Concat(optional, needed)
-		advice, failure = c.tried(ctx, n)
-	}
-	if advice != "" {
-		advice = "name them; this is a guess, and --instruction TEXT can add what the model is asked to do:\n  " + advice
-		if g.Other != nil && c.isComplete(g.Other.Names) {
-			advice += c.advice(ctx, g.Other.Condition, g.Other.Names)
-		}
-		if without := n.Without(optional); len(optional) > 0 && c.isComplete(without) {
-			advice += c.advice(ctx, "or without "+columnList(optional), without)
-		}
-		if unread := c.set.table.Audit(n).Unread; unread != nil {
-			advice += "\nthe guess leaves out " + columnList(unread) + addColumnAdvice
-		}
-	} else {
-		if c.isComplete(n) || g.Question == "" && !g.HasTask { // the guess fails on the rows, or has no evidence
-			n = c.config.options.Columns
-			n.Image = g.Image
-		}
-		if n.Prompt == nil {
-			n.Prompt = []string{columnPlaceholder}
-		}
-		if n.Answers == nil {
-			n.Answers = []string{columnPlaceholder}
-		}
-		advice = "name them in place of " + columnPlaceholder + ":\n  " + c.config.command(n)
-		if failure != nil && g.IsLog {
-			advice = fmt.Sprintf("the rows look like requests with their replies, but cannot be read as such: %v\n%s", failure, advice)
-		}
-		if streams := c.set.table.StreamedReplies(); streams != "" {
-			advice = fmt.Sprintf("column %.40q has the replies as streams of events; join each stream into one message, and repeat init", streams)
-		} else if c.set.table.IsHalfOfBatch() {
-			advice = `a batch has its requests and its results in separate files; merge the rows that have the same "custom_id", and repeat init`
-		}
-	}
-	return fmt.Errorf("cannot tell the prompt and the answer among the columns of %s:\n%s\n%s\nor convert the rows to JSON lines like %s",
-		c.set.name(), c.set.table, advice, c.convertedRow(g))
-}
-
-// convertedRow returns a row that the objective reads without any flags.
-func (c chooser) convertedRow(g columns.Guess) string {
-	switch {
-	case c.generates:
-		return `{"prompt": "...", "answer": "..."}`
-	case g.Rejected != "" || c.config.cfg.Train.Objective == dpo:
-		return `{"prompt": "...", "chosen": "...", "rejected": "..."}`
-	}
-	return `{"messages": [{"role": "user", "content": "..."}, {"role": "assistant", "content": "..."}]}`
+	return autoplan.Schedule(vc.cfg.Train).Check(vc.Steps, vc.cfg.Train.Epochs)
 }

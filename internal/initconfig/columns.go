@@ -21,8 +21,27 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
-	"github.com/gofsdp/gofsdp/internal/planner/trained"
 )
+
+// columnChoice is what later stages must know of how the rows are read.
+type columnChoice struct {
+	undecided   error // the todo about the columns, if there is one
+	isGenerated bool  // a dataset is the output of generate --input, whose prompts are already rendered
+}
+
+// columnFinder sets the keys that say how the rows are read: templates, images and videos.
+type columnFinder struct {
+	*draft
+	columnChoice
+	addsInstruction bool // mapColumns adds the instruction of the model's training to the prompts
+}
+
+// findColumns needs the draft's Reader.
+func findColumns(ctx context.Context, dr *draft) (columnChoice, error) {
+	cf := columnFinder{draft: dr}
+	err := cf.chooseRowKeys(ctx)
+	return cf.columnChoice, err
+}
 
 // rowSet is the rows of one --data argument, with the decisions about their columns.
 type rowSet struct {
@@ -52,10 +71,6 @@ func (s *rowSet) isGenerated() bool {
 		return false
 	}
 	return columns.LayoutNamed(columns.GeneratedRows).IsMarkedIn(s.table.Keys())
-}
-
-func (c *Config) isFixed(s *rowSet, name string) bool {
-	return c.fixed["data."+name] || c.fixed[s.key(name)]
 }
 
 // folder returns the local directory of the rows, or "".
@@ -92,56 +107,11 @@ func (s *rowSet) readTable(ctx context.Context, named []string) {
 	s.table = columns.NewTable(settings.RawRows(ctx, named...), func(column string) []string { return settings.ClassNames(ctx, column) })
 }
 
-// checkColumnFlags rejects flags that contradict others.
-func (c *Config) checkColumnFlags() error {
-	n := c.options.Columns
-	for _, f := range []struct {
-		flag  string
-		given bool
-		keys  string
-	}{
-		{"--prompt-column", n.Prompt != nil, "template.prompt template.text template.each"},
-		{"--instruction", n.Instruction != "", "template.prompt template.text"},
-		{"--answer-column", n.Answers != nil, "template.completion template.chosen template.text template.each"},
-		{"--rejected-column", n.Rejected != "", "template.completion template.rejected template.text"},
-		{"--image-column", n.Image != "", "images.column"},
-	} {
-		for key := range strings.FieldsSeq(f.keys) {
-			onlyStopsInheritance := "data."+key == trained.PromptKey && c.cfg.Data.Template.Prompt == ""
-			if f.given && c.fixed["data."+key] && !onlyStopsInheritance {
-				return fmt.Errorf("%s: cannot be combined with --set data.%s; leave out one of them", f.flag, key)
-			}
-		}
-	}
-	switch {
-	case slices.Contains(n.Prompt, ""):
-		return errors.New("--prompt-column: is empty; name a column")
-	case n.Rejected != "" && c.cfg.Train.Generates():
-		return fmt.Errorf("--rejected-column: selects DPO, but %s selects GRPO; leave out one of them", c.grpoFlag())
-	case slices.Contains(n.Answers, ""):
-		return errors.New("--answer-column: is empty; name a column")
-	case n.Rejected != "" && len(n.Answers) > 1:
-		return errors.New("--rejected-column: a pair has one --answer-column; for replies in several columns, set data.template.chosen and data.template.rejected")
-	case n.Preference != "" && (n.Rejected == "" || n.Answers == nil):
-		return errors.New("--preference-column: needs the two replies in --answer-column and --rejected-column")
-	}
-	for i, answer := range n.Answers {
-		if answer == columnPlaceholder { // readSets reports it, with the columns
-			continue
-		}
-		if answer == n.Rejected || answer == n.Preference || slices.Contains(n.Prompt, answer) || slices.Contains(n.Answers[:i], answer) {
-			return fmt.Errorf("--answer-column: %.40q is also named by another flag; give each column one role", answer)
-		}
-	}
-	_, err := n.Each()
-	return err
-}
-
 // chooseColumns writes data.template and data.images from the flags and from what the rows show.
 // Datasets that need different values become sources.
-func (c *Config) chooseColumns(ctx context.Context, r *defaults.Reader) error {
+func (cf *columnFinder) chooseColumns(ctx context.Context, r *defaults.Reader) error {
 	r.Settings = imagefeed.Enable(r.Settings, r.Model.Source)
-	sets, err := c.readSets(ctx, r)
+	sets, err := cf.readSets(ctx, r)
 	if err != nil {
 		return err
 	}
@@ -149,20 +119,20 @@ func (c *Config) chooseColumns(ctx context.Context, r *defaults.Reader) error {
 		if set.table == nil {
 			continue
 		}
-		if err = c.findMedia(ctx, r, set); err == nil {
-			err = c.chooser(set).choose(ctx)
+		if err = cf.findMedia(ctx, r, set); err == nil {
+			err = cf.guesser(set).choose(ctx)
 		}
 		if err != nil {
 			return cmp.Or(ctx.Err(), exit.User(err))
 		}
 	}
-	c.isGenerated = slices.ContainsFunc(sets, (*rowSet).isGenerated)
+	cf.isGenerated = slices.ContainsFunc(sets, (*rowSet).isGenerated)
 	differs := func(s *rowSet) bool {
 		return !reflect.DeepEqual(s.names, sets[0].names) || s.imageRoot != sets[0].imageRoot
 	}
-	if len(c.cfg.Data.Sources) == 0 && len(sets) > 1 {
+	if len(cf.cfg.Data.Sources) == 0 && len(sets) > 1 {
 		if slices.ContainsFunc(sets, differs) || mapsDiffer(sets) {
-			err = c.switchToSources(ctx, r)
+			err = cf.switchToSources(ctx, r)
 		} else {
 			sets = sets[:1]
 			sets[0].source, sets[0].settings.Path = -1, r.Settings.Path
@@ -170,7 +140,7 @@ func (c *Config) chooseColumns(ctx context.Context, r *defaults.Reader) error {
 		}
 	}
 	for i := 0; i < len(sets) && err == nil; i++ {
-		err = c.writeColumns(ctx, r, sets[i])
+		err = cf.writeColumns(ctx, r, sets[i])
 	}
 	return cmp.Or(err, exit.User(errors.Join(r.Settings.Check()...)))
 }
@@ -187,14 +157,14 @@ func mapsDiffer(sets []*rowSet) bool {
 }
 
 // readSets samples each dataset. The flags apply to those that have all named columns.
-func (c *Config) readSets(ctx context.Context, r *defaults.Reader) (sets []*rowSet, err error) {
+func (cf *columnFinder) readSets(ctx context.Context, r *defaults.Reader) (sets []*rowSet, err error) {
 	all := r.Settings
-	written := c.cfg.Data.Sources
-	named := c.options.Columns
+	written := cf.cfg.Data.Sources
+	named := cf.options.Columns
 	if len(written) == 0 {
 		all.Path = nil
-		all.Sources = sourcesOf(c.cfg.Data.Path)
-		written = sourcesOf(c.cfg.Data.Path)
+		all.Sources = sourcesOf(cf.cfg.Data.Path)
+		written = sourcesOf(cf.cfg.Data.Path)
 		if err := fetch.Data(ctx, &all, nil, nil); err != nil { // from the cache
 			return nil, err
 		}
@@ -203,12 +173,12 @@ func (c *Config) readSets(ctx context.Context, r *defaults.Reader) (sets []*rowS
 	for i, source := range written {
 		set := &rowSet{source: i, written: source.Path, settings: all.OfSource(i)}
 		sets = append(sets, set)
-		if len(c.cfg.Data.Path) == 1 {
+		if len(cf.cfg.Data.Path) == 1 {
 			set.source = -1
 		}
 		set.readTable(ctx, named.Columns())
 		if set.table == nil {
-			if err := c.sheetError(ctx, set); err != nil {
+			if err := cf.sheetError(ctx, set); err != nil {
 				return nil, exit.User(err)
 			}
 			continue
@@ -231,7 +201,7 @@ func (c *Config) readSets(ctx context.Context, r *defaults.Reader) (sets []*rowS
 }
 
 // sheetError returns the commands that choose among the sheets of a workbook, if that is why it has no rows.
-func (c *Config) sheetError(ctx context.Context, set *rowSet) error {
+func (cf *columnFinder) sheetError(ctx context.Context, set *rowSet) error {
 	const maxCommands = 5
 	first := set.settings
 	first.MaxBytes, first.Images.Column = 1, "unknown"
@@ -244,17 +214,17 @@ func (c *Config) sheetError(ctx context.Context, set *rowSet) error {
 	}
 	var commands strings.Builder
 	for _, name := range choice.Sheets[:min(len(choice.Sheets), maxCommands)] {
-		commands.WriteString("\n  " + c.command(c.options.Columns, set.key("sheet")+"="+name) + c.previewSheet(ctx, *set, name))
+		commands.WriteString("\n  " + cf.command(cf.options.Columns, set.key("sheet")+"="+name) + cf.previewSheet(ctx, *set, name))
 	}
 	return fmt.Errorf("%w:%s", choice, &commands)
 }
 
 // writeColumns puts the decisions about a dataset into the configuration and into r.
-func (c *Config) writeColumns(ctx context.Context, r *defaults.Reader, set *rowSet) error {
+func (cf *columnFinder) writeColumns(ctx context.Context, r *defaults.Reader, set *rowSet) error {
 	var m columns.Mapping
 	var hasInstruction bool
 	if set.names.ShapesText() {
-		m, hasInstruction = c.mapColumns(set, columns.Use{Plain: !c.makesChats(ctx, r), Rewards: c.cfg.Train.Generates()})
+		m, hasInstruction = cf.mapColumns(set, columns.Use{Plain: !cf.makesChats(ctx, r), Rewards: cf.cfg.Train.Generates()})
 	}
 	if m.Err != nil {
 		return exit.User(m.Err)
@@ -265,14 +235,14 @@ func (c *Config) writeColumns(ctx context.Context, r *defaults.Reader, set *rowS
 	answer := "what the model learns to write"
 	if hasInstruction {
 		prompt = "not trained on; has the instruction of the model's training"
-	} else if set.names.Instruction != c.options.Columns.Instruction {
+	} else if set.names.Instruction != cf.options.Columns.Instruction {
 		prompt = "the rows have no question; write the one that the model will be asked, or repeat init with --instruction"
 	}
 	if m.Rejected != "" {
 		answerKey = "template.chosen"
 		answer = "the better answer"
 		r.Objective = cmp.Or(r.Objective, dpo)
-	} else if c.cfg.Train.Generates() {
+	} else if cf.cfg.Train.Generates() {
 		answer = "the expected answer"
 	}
 	var local config.Config // gives r's settings their keys
@@ -289,17 +259,17 @@ func (c *Config) writeColumns(ctx context.Context, r *defaults.Reader, set *rowS
 		key := set.key(k[0])
 		value := k[1]
 		reason := k[2]
-		if value == "" || c.isFixed(set, k[0]) {
+		if value == "" || cf.isFixed(set, k[0]) {
 			continue
 		}
 		b.Set(key + "=" + value)
 		if set.undecided && strings.HasPrefix(k[0], "template.") && k[0] != "template.each" {
 			value, reason = placeholder, "repeat init with --prompt-column and --answer-column, or write a template; the sizes below are estimates"
 		}
-		c.set(key, value, "%s", reason)
+		cf.set(key, value, "%s", reason)
 	}
 	r.Settings = local.Data
-	if err := c.writeVideoColumn(r, set); err != nil {
+	if err := cf.writeVideoColumn(r, set); err != nil {
 		return exit.User(err)
 	}
 	if set.undecided {
@@ -313,10 +283,10 @@ func (c *Config) writeColumns(ctx context.Context, r *defaults.Reader, set *rowS
 }
 
 // makesChats reports whether prompts with answers will be rendered with a chat template.
-func (c *Config) makesChats(ctx context.Context, r *defaults.Reader) bool {
-	if s := r.Settings; s.Template.Chat || s.System != "" || c.fixed["data.template.chat"] || r.Model.Tokenizer == nil {
+func (cf *columnFinder) makesChats(ctx context.Context, r *defaults.Reader) bool {
+	if s := r.Settings; s.Template.Chat || s.System != "" || cf.fixed["data.template.chat"] || r.Model.Tokenizer == nil {
 		return s.Template.Chat || s.System != ""
 	}
 	return r.Settings.ChatTemplate != "" || r.Model.HasChatTemplate() ||
-		!c.cfg.Train.Generates() && instructVersion(ctx, r.Model, r.Settings.CacheDir) != ""
+		!cf.cfg.Train.Generates() && instructVersion(ctx, r.Model, r.Settings.CacheDir) != ""
 }

@@ -26,13 +26,13 @@ func initAndRead(t *testing.T, o Options) (cfg config.Config, first []data.Quest
 	defer c.Close()
 	b := config.Bind(&cfg)
 	b.Load("run.yaml", c.YAML())
-	if c.undecided != nil {
-		return cfg, nil, c.undecided
+	if c.measured.undecided != nil {
+		return cfg, nil, c.measured.undecided
 	}
 	tok, err := tokenizer.Load("model/tokenizer.json")
 	must(t, errors.Join(err, b.Check()))
 	for i := range o.Data {
-		s := cfg.Data.ForImages("model", c.Model.Config.Vocab)
+		s := cfg.Data.ForImages("model", c.draft.Model.Config.Vocab)
 		if len(s.Sources) > 0 {
 			s = s.OfSource(i)
 		}

@@ -27,9 +27,9 @@ func TestGivenStepSizeHoldsWithSkewedLengths(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, ranks := range []int{1, 8} {
-			p := autoplan.Problem{Config: c.cfg, Model: c.Model.Config}
+			p := autoplan.Problem{Config: c.draft.cfg, Model: c.draft.Model.Config}
 			p.Config.Scaling.Workers = ranks
-			choice, err := c.DeriveFor(t.Context(), p, stepsize.Omitted(c.cfg, c.binding.Sources()))
+			choice, err := c.draft.DeriveFor(t.Context(), p, stepsize.Omitted(c.draft.cfg, c.draft.binding.Sources()))
 			if want := rows / n; err != nil || choice.Steps < want || choice.Steps > want*115/100 {
 				t.Errorf("%d examples on %d ranks: got %v (%v), want about %d steps", n, ranks, choice, err, want)
 			}

@@ -66,9 +66,9 @@ func TestFrequentPromptIsNotHeldOut(t *testing.T) {
 			Set:   []string{fmt.Sprint("data.seed=", seed), "data.holdout=0.3"},
 		}, t.Logf)
 		must(t, err)
-		seen[c.cfg.Data.HoldoutBy] = true
-		if c.Data.HeldOut.Documents() > 55 {
-			t.Errorf("seed %d: %d of 100 rows are held out", seed, c.Data.HeldOut.Documents())
+		seen[c.draft.cfg.Data.HoldoutBy] = true
+		if c.draft.Data.HeldOut.Documents() > 55 {
+			t.Errorf("seed %d: %d of 100 rows are held out", seed, c.draft.Data.HeldOut.Documents())
 		}
 		c.Close()
 	}

@@ -69,7 +69,7 @@ func TestImages(t *testing.T) {
 	defer c.Close()
 	yaml := string(c.YAML())
 	if !strings.Contains(yaml, "column: image ") ||
-		!strings.Contains(yaml, "40 images, mean 64 and largest 64 tokens") || c.Volume.Images.MaxTokens != 64 {
+		!strings.Contains(yaml, "40 images, mean 64 and largest 64 tokens") || c.draft.Volume.Images.MaxTokens != 64 {
 		t.Errorf("for GRPO, got:\n%s", yaml)
 	}
 
@@ -139,7 +139,7 @@ func TestNamedImageColumnIsAskedForItsAnswer(t *testing.T) {
 	c, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}, Columns: named}, t.Logf)
 	must(t, err)
 	defer c.Close()
-	if d := c.cfg.Data; d.Images.Column != "back" || d.Template.Prompt != "Give the plate number for this image." {
+	if d := c.draft.cfg.Data; d.Images.Column != "back" || d.Template.Prompt != "Give the plate number for this image." {
 		t.Errorf("got the column %q and the prompt %q", d.Images.Column, d.Template.Prompt)
 	}
 }

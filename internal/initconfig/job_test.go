@@ -136,13 +136,13 @@ func TestInitNamesSettingThatHalvesJob(t *testing.T) {
 			}
 			c, printed := initFromHub(t, name, Options{Set: []string{"train.offload_activations=true"}}) // rules out the pipeline
 			t.Log(printed)
-			full, flags := c.cfg.Train.LoRA.Rank == 0, "--set "+set[0]
+			full, flags := c.draft.cfg.Train.LoRA.Rank == 0, "--set "+set[0]
 			if full {
 				flags = "--lora"
 			}
 			now, then := estimate(t, c), estimate(t, c, set...)
 			want := fmt.Sprintf(`take %s .*, but %s .* repeat init with %s,`, jobtime.Format(now.Seconds), jobtime.Format(then.Seconds), flags)
-			if !regexp.MustCompile(want).MatchString(printed) || c.cfg.Train.LoRA.Base != "auto" {
+			if !regexp.MustCompile(want).MatchString(printed) || c.draft.cfg.Train.LoRA.Base != "auto" {
 				t.Errorf("%s: want %q and an unchanged base", name, want)
 			}
 			if strings.Contains(printed, "head's disk") != full {
@@ -183,8 +183,8 @@ func TestInitNamesInt8WhereItChoseNF4(t *testing.T) {
 	writeChats(t, 100, 290)
 	for name, fits := range map[string]bool{"qwen2.5-72b": true, "qwen3-30b-a3b": false} {
 		c, printed := initFromHub(t, name, Options{})
-		if c.cfg.Train.LoRA.Base != "nf4" || strings.Contains(printed, "repeat init with --set train.lora.base=int8") != fits {
-			t.Errorf("%s: init chose the base %s, and printed %s", name, c.cfg.Train.LoRA.Base, printed)
+		if c.draft.cfg.Train.LoRA.Base != "nf4" || strings.Contains(printed, "repeat init with --set train.lora.base=int8") != fits {
+			t.Errorf("%s: init chose the base %s, and printed %s", name, c.draft.cfg.Train.LoRA.Base, printed)
 		}
 	}
 }

@@ -16,8 +16,8 @@ func TestGivenLengthLimitHoldsOnAnyRanks(t *testing.T) {
 	}, t.Logf)
 	must(t, err)
 	defer rl.Close()
-	if rl.cfg.Data.SequenceLength > 128 {
-		t.Errorf("GRPO has sequences of %d tokens", rl.cfg.Data.SequenceLength)
+	if rl.draft.cfg.Data.SequenceLength > 128 {
+		t.Errorf("GRPO has sequences of %d tokens", rl.draft.cfg.Data.SequenceLength)
 	}
 	for _, key := range []string{"data.sequence_length", "data.max_sequence_length"} {
 		cfg, _, err := initialize(t, "model", "rows.jsonl", key+"=128", "train.examples_per_step=16", "data.long_rows=drop")

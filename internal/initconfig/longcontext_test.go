@@ -19,18 +19,18 @@ func TestLongExamplesStayWhole(t *testing.T) {
 		writeFile(t, "rows.jsonl", repeatRow(row, 20))
 		c, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}}, t.Logf)
 		must(t, err)
-		want := map[string]int{"sft": 10016, dpo: 10048}[c.cfg.Train.Objective]
-		length := c.cfg.Data.SequenceLength
-		reason := c.reasons["data.sequence_length"]
+		want := map[string]int{"sft": 10016, dpo: 10048}[c.draft.cfg.Train.Objective]
+		length := c.draft.cfg.Data.SequenceLength
+		reason := c.draft.reasons["data.sequence_length"]
 		if length != want || !strings.HasPrefix(reason, "holds every example") {
 			t.Errorf("the length is %d: %s", length, reason)
 		}
 		for memory, cluster := range map[int64]bool{1 << 20: true, 1 << 40: false} {
-			c.Notes = nil
-			c.noteLongSequences(memory)
-			if len(c.Notes) != 1 || !strings.Contains(c.Notes[0], fmt.Sprint(want, " tokens needs")) ||
-				strings.Contains(c.Notes[0], "cluster") != cluster {
-				t.Errorf("with %d bytes: %q", memory, c.Notes)
+			c.draft.Notes = nil
+			advisor{c.draft}.noteLongSequences(memory)
+			if len(c.draft.Notes) != 1 || !strings.Contains(c.draft.Notes[0], fmt.Sprint(want, " tokens needs")) ||
+				strings.Contains(c.draft.Notes[0], "cluster") != cluster {
+				t.Errorf("with %d bytes: %q", memory, c.draft.Notes)
 			}
 		}
 	}

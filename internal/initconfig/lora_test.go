@@ -27,9 +27,9 @@ func TestLargeModelsGetLoRAUnlessTheUserDecides(t *testing.T) {
 		writeFile(t, "model/config.json", string(shape.JSON()))
 		got, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}, Set: strings.Fields(c.set)}, t.Logf)
 		must(t, err)
-		noted := strings.Contains(strings.Join(got.Notes, "\n"), "too large for full fine-tuning")
-		if l := got.cfg.Train.LoRA; l.Rank != c.rank || l.Base != c.base || noted != (c.rank > 0) {
-			t.Errorf("%+v: got %+v, with the notes %q", c, l, got.Notes)
+		noted := strings.Contains(strings.Join(got.draft.Notes, "\n"), "too large for full fine-tuning")
+		if l := got.draft.cfg.Train.LoRA; l.Rank != c.rank || l.Base != c.base || noted != (c.rank > 0) {
+			t.Errorf("%+v: got %+v, with the notes %q", c, l, got.draft.Notes)
 		}
 	}
 }

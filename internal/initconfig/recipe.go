@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/initconfig/recipe"
@@ -40,9 +39,9 @@ type imported struct {
 	replaced map[string][]byte
 }
 
-// importRecipe translates the command of c.options. It completes the options, and returns the model.
-func (c *Config) importRecipe(ctx context.Context, log func(string, ...any)) (*defaults.Model, error) {
-	o := &c.options
+// importRecipe translates the command of the options. It completes the options, and returns the model.
+func (db draftBuilder) importRecipe(ctx context.Context, log func(string, ...any)) (*defaults.Model, error) {
+	o := &db.options
 	if o.LoRA || o.TrainVision {
 		return nil, errors.New("--lora and --train-vision: the recipe decides what is trained; change it there, or with --set")
 	} else if o.Recipe.GPUs < 0 {
@@ -62,14 +61,14 @@ func (c *Config) importRecipe(ctx context.Context, log func(string, ...any)) (*d
 	for _, arg := range o.Data {
 		given.Data = append(given.Data, DataPath(arg))
 	}
-	c.imported = &imported{flags: *o, userKeys: map[string]bool{}, replaced: map[string][]byte{}}
+	db.imported = &imported{flags: *o, userKeys: map[string]bool{}, replaced: map[string][]byte{}}
 	for _, assignment := range o.Set {
 		key, value, _ := strings.Cut(assignment, "=")
-		given.Set[strings.TrimSpace(key)], c.imported.userKeys[strings.TrimSpace(key)] = value, true
+		given.Set[strings.TrimSpace(key)], db.imported.userKeys[strings.TrimSpace(key)] = value, true
 	}
 	given.CacheDir = given.Set["data.cache_dir"]
-	given.NamesRewards = given.NamesRewards || c.imported.userKeys["train.grpo.rewards"]
-	given.NamesTools = o.Tools != nil || o.Environment != "" || o.Episode != "" || c.imported.userKeys["train.grpo.tools"]
+	given.NamesRewards = given.NamesRewards || db.imported.userKeys["train.grpo.rewards"]
+	given.NamesTools = o.Tools != nil || o.Environment != "" || o.Episode != "" || db.imported.userKeys["train.grpo.tools"]
 	r, err := recipe.Read(given)
 	if err != nil {
 		return nil, err
@@ -94,9 +93,9 @@ func (c *Config) importRecipe(ctx context.Context, log func(string, ...any)) (*d
 	if base != "" {
 		job.Settings = append(job.Settings, recipe.Setting{Key: "train.lora.base_model", Value: base, Origin: "the recipe's model"})
 	}
-	c.imported.Job, c.imported.words = job, r.Words()
+	db.imported.Job, db.imported.words = job, r.Words()
 	o.Model, o.Data, o.Rewards = name, job.Data, slices.Concat(o.Rewards, job.Rewards)
-	return m, c.imported.writeFiles(o.Recipe.Force)
+	return m, db.imported.writeFiles(o.Recipe.Force)
 }
 
 // namesFile reports whether a word of a command, or its value after an equals sign, is the file at path.
@@ -141,63 +140,52 @@ func (i *imported) hasSources() bool {
 }
 
 // applyRecipe assigns the settings that the recipe has so far.
-func (c *Config) applyRecipe() {
-	for _, s := range c.imported.Settings {
-		isImageColumn := s.Key == "data.images.column" && c.options.Columns.Image != ""
-		if !c.imported.userKeys[s.Key] && !isImageColumn {
-			c.binding.SetBy("the recipe", s.Key+"="+s.Value)
-			c.fixed[s.Key] = true
-			c.explain(s.Key, "%s", s.Origin)
+func (dr *draft) applyRecipe() {
+	for _, s := range dr.imported.Settings {
+		isImageColumn := s.Key == "data.images.column" && dr.options.Columns.Image != ""
+		if !dr.imported.userKeys[s.Key] && !isImageColumn {
+			dr.binding.SetBy("the recipe", s.Key+"="+s.Value)
+			dr.fixed[s.Key] = true
+			dr.explain(s.Key, "%s", s.Origin)
 		}
 	}
 }
 
 // fitRecipe takes the sequence length from the recipe, for rows that were read without one.
-func (c *Config) fitRecipe(d *data.Data, sampled bool) {
-	if c.imported != nil {
-		c.imported.FitExamples(d, sampled)
-		c.applyRecipe()
+func (ms *measurer) fitRecipe(d *data.Data, sampled bool) {
+	if ms.imported != nil {
+		ms.imported.FitExamples(d, sampled)
+		ms.applyRecipe()
 	}
 }
 
 // scheduleRecipe takes the steps from the recipe, once the rows are counted.
-func (c *Config) scheduleRecipe(train, heldOut, packs int) error {
-	if c.imported == nil {
+func (vc valueChooser) scheduleRecipe(train, heldOut, packs int) error {
+	if vc.imported == nil {
 		return nil
 	}
-	if err := c.imported.Schedule(train, heldOut, packs); err != nil {
+	if err := vc.imported.Schedule(train, heldOut, packs); err != nil {
 		return exit.User(err)
 	}
-	c.applyRecipe()
-	c.applyWarmupRatio()
+	vc.applyRecipe()
+	vc.applyWarmupRatio()
 	return nil
 }
 
 // pinRecipe writes the keys that the run would otherwise derive, so that the job stays the recipe's.
-func (c *Config) pinRecipe() {
-	if c.imported == nil {
+func (vc valueChooser) pinRecipe() {
+	if vc.imported == nil {
 		return
 	}
-	for _, key := range derive.FindOpen(c.cfg, c.binding.Sources()).Defaults {
-		c.explain(key, "keeps the recipe's job")
+	for _, key := range derive.FindOpen(vc.cfg, vc.binding.Sources()).Defaults {
+		vc.explain(key, "keeps the recipe's job")
 	}
 }
 
 // checkRecipeWarmup is checkWarmup in the recipe's terms.
-func (c *Config) checkRecipeWarmup() error {
-	if c.imported == nil || c.Volume.Sampled {
+func (vc valueChooser) checkRecipeWarmup() error {
+	if vc.imported == nil || vc.Volume.Sampled {
 		return nil
 	}
-	return c.imported.CheckWarmup(c.Steps)
-}
-
-// recipeArguments ends a command of init with the recipe's flags and words.
-func (i *imported) recipeArguments() (line string) {
-	if n := i.flags.Recipe.GPUs; n > 0 {
-		line = fmt.Sprint(" --recipe-gpus ", n)
-	}
-	for _, key := range i.flags.Recipe.Ignore {
-		line += " --ignore " + text.ShellJoin(key)
-	}
-	return line + " -- " + text.ShellJoin(i.words...)
+	return vc.imported.CheckWarmup(vc.Steps)
 }

@@ -79,11 +79,11 @@ func TestInitPlanAndDisksShareASample(t *testing.T) {
 		must(t, err)
 
 		var examples, estimated int
-		fmt.Sscanf(c.Summary, "about %d examples, %d steps", &examples, &estimated)
+		fmt.Sscanf(c.draft.Summary, "about %d examples, %d steps", &examples, &estimated)
 		if math.Abs(float64(estimated)/float64(steps)-1) > 0.1 || math.Abs(float64(examples)/(12*shards)-1) > 0.1 || fetched > shards/2 {
-			t.Errorf("%s: %s, after %d requests; the run has %d steps", path, c.Summary, fetched, steps)
+			t.Errorf("%s: %s, after %d requests; the run has %d steps", path, c.draft.Summary, fetched, steps)
 		}
-		if notes := strings.Join(c.Notes, "\n"); !strings.Contains(notes, "estimates") || !strings.Contains(notes, "margin") {
+		if notes := strings.Join(c.draft.Notes, "\n"); !strings.Contains(notes, "estimates") || !strings.Contains(notes, "margin") {
 			t.Errorf("%s: the notes are %s", path, notes)
 		}
 
@@ -141,9 +141,8 @@ func TestNF4FollowsTheNamedHardware(t *testing.T) {
 		{"qwen3.5-9b", "scaling.hardware=g6.xlarge", ""},
 		{"qwen3.5-35b-a3b", h100, ""},
 	} {
-		got := &Config{options: Options{Set: strings.Fields(c.set)}, reasons: map[string]string{}}
-		got.Chooser = &defaults.Chooser{Model: &defaults.Model{}}
-		got.binding = config.Bind(&got.cfg)
+		got := valueChooser{draft: newDraft(Options{Set: strings.Fields(c.set)})}
+		got.Model = &defaults.Model{}
 		got.Model.Config, _ = model.Builtin(c.shape)
 		got.chooseBase()
 		if reason := got.reasons["train.lora.base"]; (got.cfg.Train.LoRA.Base == "nf4") != (c.reason != "") || !strings.Contains(reason, c.reason) {

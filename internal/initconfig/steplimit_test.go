@@ -140,7 +140,7 @@ func TestExactBatchClaimsNoSharedTokens(t *testing.T) {
 		o := Options{Model: "model", Data: []string{"pairs.jsonl"}, Set: []string{"train.batch=8", "train.max_examples_per_step=" + examples}}
 		c, err := New(t.Context(), o, t.Logf)
 		must(t, err)
-		if reason := c.reasons["data.share_prefixes"]; strings.Contains(reason, "saves") != saves {
+		if reason := c.draft.reasons["data.share_prefixes"]; strings.Contains(reason, "saves") != saves {
 			t.Errorf("%s pairs in 8 sequences: %s", examples, reason)
 		}
 		c.Close()
@@ -199,7 +199,7 @@ func TestStepSizeNoteIsOnlyForGivenSize(t *testing.T) {
 		var written config.Config
 		config.Bind(&written).Load("run.yaml", c.YAML())
 		_, onEight := resolve(t, written, 8)
-		for command, notes := range map[string]string{"init": fmt.Sprint(c.Notes), "train": onEight.Note} {
+		for command, notes := range map[string]string{"init": fmt.Sprint(c.draft.Notes), "train": onEight.Note} {
 			if written.Train.ExamplesPerStep != size || strings.Contains(notes, "does not divide") != (set != nil) {
 				t.Errorf("with --set %v, steps have %d examples, and %s notes %q", set, written.Train.ExamplesPerStep, command, notes)
 			}

@@ -45,7 +45,7 @@ func TestWholeRows(t *testing.T) {
 	c, err := New(t.Context(), Options{Model: "model", Data: []string{"chats.jsonl", "rows.jsonl"}}, t.Logf)
 	must(t, err)
 	defer c.Close()
-	if d := c.cfg.Data; !d.WholeRows || d.SequenceLength != 912 || !d.SharePrefixes {
+	if d := c.draft.cfg.Data; !d.WholeRows || d.SequenceLength != 912 || !d.SharePrefixes {
 		t.Errorf("rows of text beside chats get %+v", d)
 	}
 }

@@ -167,7 +167,9 @@ func trainAgent(t *testing.T, w Work, script func(q decode.Request, turn int) st
 }
 
 // agentSteps trains on several ranks with scripted turns, and returns the last rank's reports.
-func agentSteps(t *testing.T, w Work, ranks int, sharding fsdp.Sharding, script func(q decode.Request, turn int) string) []record.StepReport {
+func agentSteps(
+	t *testing.T, w Work, ranks int, sharding fsdp.Sharding, script func(q decode.Request, turn int) string,
+) []record.StepReport {
 	t.Helper()
 	saw := make([]seen, ranks)
 	noError(t, errors.Join(onRanks(w, ranks, sharding, func(ctx context.Context, _ func(), r *Run) error {

@@ -195,7 +195,8 @@ func TestProgressShowsEpoch(t *testing.T) {
 	for step, want := range map[int]string{1: "loss 0.0000  epoch 0.8/2  10 tokens/s", 3: "epoch 2.0/2"} {
 		var b strings.Builder
 		c := Console{Out: &b, Epochs: 2, EpochsPerStep: 0.8}
-		if err := c.Step(record.StepReport{Step: step, Steps: 3, Tokens: 10, Seconds: 1}); err != nil || !strings.Contains(b.String(), want) {
+		err := c.Step(record.StepReport{Step: step, Steps: 3, Tokens: 10, Seconds: 1})
+		if err != nil || !strings.Contains(b.String(), want) {
 			t.Errorf("step %d printed %q, want %q (%v)", step, &b, want, err)
 		}
 	}

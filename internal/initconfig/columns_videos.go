@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
@@ -23,26 +22,26 @@ const (
 
 // findMedia finds the columns of a dataset's images and videos. Without images, set.names.Image is the column of
 // videos, since both have one role in the guesses about the other columns.
-func (c *Config) findMedia(ctx context.Context, r *defaults.Reader, set *rowSet) error {
+func (cf *columnFinder) findMedia(ctx context.Context, r *defaults.Reader, set *rowSet) error {
 	if !imagefeed.Supports(r.Model.Source) {
-		return c.findImages(ctx, r, set)
+		return cf.findImages(ctx, r, set)
 	}
 	videos := &set.settings.Videos
 	named := set.settings
 	if named.Videos.Column = columns.WithoutStars(set.names.Image); named.Videos.Column != "" {
 		if column, cause := named.FindVideoColumn(ctx); column != "" || cause != nil {
 			videos.Column = named.Videos.Column
-			return c.findVideos(ctx, r, set)
+			return cf.findVideos(ctx, r, set)
 		}
 	}
-	if err := c.findImages(ctx, r, set); err != nil || videos.Column == "" && (c.fixed[videoColumnKey] || c.imported != nil) {
+	if err := cf.findImages(ctx, r, set); err != nil || videos.Column == "" && (cf.fixed[videoColumnKey] || cf.imported != nil) {
 		return err
 	}
-	return c.findVideos(ctx, r, set)
+	return cf.findVideos(ctx, r, set)
 }
 
 // findVideos finds the column and the root of a dataset's videos.
-func (c *Config) findVideos(ctx context.Context, r *defaults.Reader, set *rowSet) error {
+func (cf *columnFinder) findVideos(ctx context.Context, r *defaults.Reader, set *rowSet) error {
 	s, dir := &set.settings, set.folder()
 	hasImages := s.Images.Column != ""
 	column, cause := s.FindVideoColumn(ctx)
@@ -58,7 +57,7 @@ func (c *Config) findVideos(ctx context.Context, r *defaults.Reader, set *rowSet
 	case cause != nil && s.Videos.Column == "" && isGuess:
 		r.Log("warning: no video can be read, so %s is not set: %v", videoColumnKey, cause)
 	case cause != nil:
-		return c.unreadableVideos(ctx, set, cause)
+		return cf.unreadableVideos(ctx, set, cause)
 	case column != "":
 		s.Videos.Column, set.videoColumn = column, column
 		set.names.Image = cmp.Or(set.names.Image, column)
@@ -67,7 +66,7 @@ func (c *Config) findVideos(ctx context.Context, r *defaults.Reader, set *rowSet
 }
 
 // unreadableVideos is unreadableImages for videos.
-func (c *Config) unreadableVideos(ctx context.Context, set *rowSet, cause error) error {
+func (cf *columnFinder) unreadableVideos(ctx context.Context, set *rowSet, cause error) error {
 	purpose, settings := "to train without them", []string{noVideos}
 	rootKey, dir := set.key("images.root")+"=", set.folder()
 	if prefix, root := movedImages(cmp.Or(set.settings.Images.Root, dir), cause); prefix != "" {
@@ -82,7 +81,7 @@ func (c *Config) unreadableVideos(ctx context.Context, set *rowSet, cause error)
 	if settings[0] == noVideos && set.settings.Videos.Column != "" {
 		return fmt.Errorf("no video can be read: %w", cause)
 	}
-	return fmt.Errorf("no video can be read: %w\n%s:\n  %s", cause, purpose, c.command(set.names, settings...))
+	return fmt.Errorf("no video can be read: %w\n%s:\n  %s", cause, purpose, cf.command(set.names, settings...))
 }
 
 // medium says what the column names.Image has.
@@ -102,40 +101,14 @@ func (s *rowSet) imageColumn(m columns.Mapping) string {
 }
 
 // writeVideoColumn puts a dataset's column of videos into the configuration and into r. Sources share that key.
-func (c *Config) writeVideoColumn(r *defaults.Reader, set *rowSet) error {
+func (cf *columnFinder) writeVideoColumn(r *defaults.Reader, set *rowSet) error {
 	switch earlier := r.Settings.Videos.Column; {
 	case set.videoColumn == "" || set.videoColumn == earlier:
 	case earlier != "":
 		return fmt.Errorf("%s has its videos in column %.40q, but %s is %.40q for all datasets; rename that column", set.name(), set.videoColumn, videoColumnKey, earlier)
 	default:
 		r.Settings.Videos.Column = set.videoColumn
-		c.set(videoColumnKey, set.videoColumn, "its videos go at a row's <video> tags or parts, or else before the question")
+		cf.set(videoColumnKey, set.videoColumn, "its videos go at a row's <video> tags or parts, or else before the question")
 	}
 	return nil
-}
-
-// describeVideos explains the limits that have sized the videos of d, and so the sequences.
-func (c *Config) describeVideos(d *data.Data) {
-	if d.Stats.Videos == 0 {
-		return
-	}
-	s := c.cfg.Data.Videos
-	var sum, largest, capped int
-	for i := range d.Images.Len() {
-		if m := d.Images.At(i); m.Video != nil {
-			sum, largest = sum+m.Tokens(), max(largest, m.Tokens())
-			if m.Video.Frames == nil && len(m.Video.Indices) == s.MaxFrames-s.MaxFrames%2 {
-				capped++
-			}
-		}
-	}
-	if files := d.Stats.VideoFiles; files > 0 {
-		c.set("data.videos.files", true, "a cluster gets PyAV to decode them")
-		c.set("data.videos.fps", s.FPS, "frames per second to take; fast motion needs more")
-		c.set("data.videos.max_frames", s.MaxFrames, "%d of %s reach this limit, and so get fewer frames per second", capped, text.Count(files, "file"))
-	} else {
-		c.set("data.videos.fps", s.FPS, "the rate at which the listed frames were taken")
-	}
-	c.set("data.videos.frame_tokens", s.FrameTokens, "per pair of frames; %s, mean %d and largest %d tokens; a lower limit is faster, but loses detail",
-		text.Count(d.Stats.Videos, "video"), sum/d.Stats.Videos, largest)
 }

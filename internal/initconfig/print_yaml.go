@@ -16,30 +16,30 @@ const header = "# Written by gofsdp init; \"gofsdp init -\" lists all keys. Path
 // commentColumn is where reasons start, unless the value is longer.
 const commentColumn = 26
 
-// YAML returns the keys that have a reason or differ from their defaults, one per line.
-func (c *Config) YAML() []byte {
+// formatYAML returns the keys that have a reason or differ from their defaults, one per line.
+func formatYAML(dr *draft) []byte {
 	defaults := map[string]string{}
 	for key, line := range keyLines(config.Bind(new(config.Config))) {
 		defaults[key] = line
 	}
 	written := map[string]bool{} // keys and their sections
-	for key, line := range keyLines(c.binding) {
-		for wanted := c.reasons[key] != "" || line != defaults[key]; wanted && key != ""; key = key[:max(0, strings.LastIndex(key, "."))] {
+	for key, line := range keyLines(dr.binding) {
+		for wanted := dr.reasons[key] != "" || line != defaults[key]; wanted && key != ""; key = key[:max(0, strings.LastIndex(key, "."))] {
 			written[key] = true
 		}
 	}
 	out := []byte(header)
-	if c.imported != nil {
-		out = append(out, c.imported.Header()...)
+	if dr.imported != nil {
+		out = append(out, dr.imported.Header()...)
 	}
-	for key, line := range keyLines(c.binding) {
-		if reason := c.reasons[key]; reason != "" {
+	for key, line := range keyLines(dr.binding) {
+		if reason := dr.reasons[key]; reason != "" {
 			out = fmt.Appendf(out, "%-*s  # %s\n", commentColumn-2, line, reason)
 		} else if written[key] {
 			out = fmt.Appendln(out, line)
 		}
 		if key == stepsize.MaxKey {
-			for _, comment := range c.Derived {
+			for _, comment := range dr.Derived {
 				out = fmt.Appendln(out, "  #", comment)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/preflight/workload"
+	"github.com/gofsdp/gofsdp/internal/train/roles"
 )
 
 const (
@@ -30,70 +31,65 @@ const (
 
 // needsLoRA reports whether full fine-tuning cannot fit the target cluster. It leaves the choice
 // to a user who has set the rank, or named other hardware.
-func (c *Config) needsLoRA(m *defaults.Model) bool {
-	s := c.cfg.Scaling
-	return m.Pretrained && !c.fixed["train.lora.rank"] && (s.Hardware == "" || s.Hardware == defaultHardware) &&
-		c.trainedEquivalent(m) > maxTrainedParamsPerGPU*float64(max(s.Workers, defaultGPUs))
-}
-
-// defersMerge reports whether a run with adapters leaves the merge for later.
-func (c *Config) defersMerge() bool {
-	return c.Model.Config.NumParams() > maxMergedParams && !c.fixed["train.lora.merge"]
+func (vc valueChooser) needsLoRA(m *defaults.Model) bool {
+	s := vc.cfg.Scaling
+	return m.Pretrained && !vc.fixed["train.lora.rank"] && (s.Hardware == "" || s.Hardware == defaultHardware) &&
+		vc.trainedEquivalent(m) > maxTrainedParamsPerGPU*float64(max(s.Workers, defaultGPUs))
 }
 
 // useLoRA changes the configuration to train adapters. asked is false if needsLoRA decided it.
-func (c *Config) useLoRA(asked bool) error {
-	if c.cfg.Train.LoRA.Base == peft.Int8 {
-		if err := peft.CheckInt8("train.lora.base", c.Model.Config); err != nil {
+func (vc valueChooser) useLoRA(asked bool) error {
+	if vc.cfg.Train.LoRA.Base == peft.Int8 {
+		if err := peft.CheckInt8("train.lora.base", vc.Model.Config); err != nil {
 			return exit.User(err)
 		}
 	}
-	if c.defersMerge() {
-		c.set("train.lora.merge", false, "saves exporting and fetching %s; to merge later: %s", text.Bytes(2*c.Model.Config.NumParams()), mergeCommand)
+	if vc.defersMerge() {
+		vc.set("train.lora.merge", false, "saves exporting and fetching %s; to merge later: %s", text.Bytes(2*vc.Model.Config.NumParams()), mergeCommand)
 	}
-	switch m := c.Model; {
+	switch m := vc.Model; {
 	case m.IsAdapter: // it is trained further as it is
 		return nil
 	case !m.Pretrained:
 		return exit.User(fmt.Errorf("--lora: %s has no weights to adapt; name a pretrained model, or leave out the flag", m.Name))
 	}
-	c.set("train.lora.rank", loraRank, "trains small adapters and freezes the model")
+	vc.set("train.lora.rank", loraRank, "trains small adapters and freezes the model")
 	if !asked {
-		c.explain("train.lora.rank", "trains small adapters, because all weights do not fit %d L4 GPUs", max(c.cfg.Scaling.Workers, defaultGPUs))
-		c.Notes = append(c.Notes, "the model is too large for full fine-tuning on L4 GPUs, so the run uses LoRA; for a larger cluster, repeat init with --set train.lora.rank=0")
+		vc.explain("train.lora.rank", "trains small adapters, because all weights do not fit %d L4 GPUs", max(vc.cfg.Scaling.Workers, defaultGPUs))
+		vc.Notes = append(vc.Notes, "the model is too large for full fine-tuning on L4 GPUs, so the run uses LoRA; for a larger cluster, repeat init with --set train.lora.rank=0")
 	}
-	c.set("train.lora.alpha", 2*c.cfg.Train.LoRA.Rank, "twice the rank")
-	c.set("train.lora.targets", "["+peft.AllLinear+"]", "all projections of each block")
-	c.chooseBase()
+	vc.set("train.lora.alpha", 2*vc.cfg.Train.LoRA.Rank, "twice the rank")
+	vc.set("train.lora.targets", "["+peft.AllLinear+"]", "all projections of each block")
+	vc.chooseBase()
 	return nil
 }
 
 // chooseBase quantizes the frozen weights if the target cluster needs that.
-func (c *Config) chooseBase() {
+func (vc valueChooser) chooseBase() {
 	const key, unmeasured = "train.lora.base", "4-bit frozen weights, whose effect on quality is unmeasured; full (bf16) is predicted to "
-	gpus, profile, memory := c.targetGPUs()
-	params := float64(c.Model.Config.NumParams())
+	gpus, profile, memory := vc.targetGPUs()
+	params := float64(vc.Model.Config.NumParams())
 	room := memory * max(maxUnquantizedParams*float64(gpus)/defaultGPUs, defaults.MaxReplicatedParams)
 	isDefault := gpus == defaultGPUs && profile.Name == defaultHardware
-	switch gathers := c.Model.GathersExperts() && params > memory*defaults.MaxReplicatedParams; {
+	switch gathers := vc.Model.GathersExperts() && params > memory*defaults.MaxReplicatedParams; {
 	case params > room && isDefault && params <= nf4Gain*room:
-		c.set(key, peft.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
+		vc.set(key, peft.NF4, "4-bit frozen weights (QLoRA), so that the model fits eight 24 GB GPUs")
 	case params > room:
-		c.set(key, peft.NF4, "4-bit frozen weights (QLoRA), because full ones (bf16) leave too little memory on %s of %s",
+		vc.set(key, peft.NF4, "4-bit frozen weights (QLoRA), because full ones (bf16) leave too little memory on %s of %s",
 			text.Count(gpus, "GPU"), profile.Name)
-	case gathers && c.cfg.Train.Generates():
-		c.set(key, peft.NF4, unmeasured+"generate several times slower")
+	case gathers && vc.cfg.Train.Generates():
+		vc.set(key, peft.NF4, unmeasured+"generate several times slower")
 	case gathers && isDefault:
-		c.set(key, peft.NF4, unmeasured+"be only a little slower on eight L4s, unless sequences are long")
+		vc.set(key, peft.NF4, unmeasured+"be only a little slower on eight L4s, unless sequences are long")
 	}
 }
 
 // targetGPUs returns the GPUs that deploy run would use, with the memory of one relative to the default cluster's.
 // A config for CPUs gets the default cluster.
-func (c *Config) targetGPUs() (count int, profile hardware.Profile, memory float64) {
+func (vc valueChooser) targetGPUs() (count int, profile hardware.Profile, memory float64) {
 	var cfg config.Config
 	b := config.Bind(&cfg)
-	for _, assignment := range c.options.Set {
+	for _, assignment := range vc.options.Set {
 		b.Set(assignment)
 	}
 	workload.SetDefaultSize(&cfg, b, deploy.Options{})
@@ -105,10 +101,9 @@ func (c *Config) targetGPUs() (count int, profile hardware.Profile, memory float
 	return cfg.Scaling.Workers, profile, float64(profile.Memory) / float64(standard.Memory)
 }
 
-// result returns the directory of a run that the user should try first.
-func (c *Config) result() string {
-	if c.Model.IsAdapter || c.cfg.Train.LoRA.Rank > 0 {
-		return "adapter"
-	}
-	return "model"
+// trainedEquivalent returns how many trained parameters take as much memory as the decoder does with train.freeze.
+func (vc valueChooser) trainedEquivalent(m *defaults.Model) float64 {
+	const frozenPerTrained = 8 // 2 bytes against 16
+	trained, frozen := roles.Sizes(new(vc.cfg.Train.PlanOptions(m.Config, 1)))
+	return float64(trained + frozen/frozenPerTrained)
 }

@@ -23,25 +23,25 @@ const standInChat = `{% for m in messages %}{{ m.role + ':\n' + (m.content or ''
 	`{% if add_generation_prompt %}{{ 'assistant:\n' }}{% endif %}`
 
 // openWithTemplates makes the first reading, and supplies the chat template that it lacks.
-func (c *Config) openWithTemplates(ctx context.Context, r *defaults.Reader) (*data.Data, error) {
-	template, wantChats := &r.Settings.Template, c.WantsChats()
+func (ms *measurer) openWithTemplates(ctx context.Context, r *defaults.Reader) (*data.Data, error) {
+	template, wantChats := &r.Settings.Template, ms.WantsChats()
 	hasTemplate := r.Settings.ChatTemplate != "" || r.Model.HasChatTemplate()
 	d, cause := r.OpenAnyRows(ctx)
 	if errors.Is(cause, chat.ErrMixedKinds) {
-		if err := c.switchToSources(ctx, r); err != nil {
+		if err := ms.switchToSources(ctx, r); err != nil {
 			return nil, err
 		}
 		d, cause = r.OpenAnyRows(ctx)
 	}
 	if lacksImageTemplate(r, cause) {
-		if found, err := c.supplyChatTemplate(ctx, r, false); !found || err != nil {
+		if found, err := ms.supplyChatTemplate(ctx, r, false); !found || err != nil {
 			return nil, cmp.Or(err, cause)
 		}
 		d, cause = r.OpenAnyRows(ctx)
 	}
 	needsTemplate := errors.Is(cause, chat.ErrNoTemplate)
 	switch {
-	case cause == nil && (hasTemplate || !wantChats || !d.Train.HasExamples() || c.isGenerated):
+	case cause == nil && (hasTemplate || !wantChats || !d.Train.HasExamples() || ms.isGenerated):
 		return d, nil
 	case cause == nil: // plain pairs, which are read again as chats if there is an instruct version
 		if err := d.Close(); err != nil {
@@ -51,7 +51,7 @@ func (c *Config) openWithTemplates(ctx context.Context, r *defaults.Reader) (*da
 		return nil, cause
 	}
 	if needsTemplate || wantChats && !hasTemplate {
-		found, err := c.supplyChatTemplate(ctx, r, needsTemplate)
+		found, err := ms.supplyChatTemplate(ctx, r, needsTemplate)
 		if err != nil {
 			return nil, err
 		}
@@ -71,19 +71,19 @@ func lacksImageTemplate(r *defaults.Reader, err error) bool {
 
 // supplyChatTemplate takes the template of the model's instruct version, and reports whether
 // there is one. If not, and the rows need one, it leaves the key for the user to fill in.
-func (c *Config) supplyChatTemplate(ctx context.Context, r *defaults.Reader, needed bool) (found bool, err error) {
+func (ms *measurer) supplyChatTemplate(ctx context.Context, r *defaults.Reader, needed bool) (found bool, err error) {
 	if sibling := instructVersion(ctx, r.Model, r.Settings.CacheDir); sibling != "" {
-		c.cfg.Data.ChatTemplate = sibling
-		c.explain("data.chat_template", "the base model has none; this one has the same vocabulary")
-		c.Notes = append(c.Notes, fmt.Sprintf("%s has no chat template, so data.chat_template takes that of %s", r.Model.Name, sibling))
+		ms.cfg.Data.ChatTemplate = sibling
+		ms.explain("data.chat_template", "the base model has none; this one has the same vocabulary")
+		ms.notef("%s has no chat template, so data.chat_template takes that of %s", r.Model.Name, sibling)
 		r.Settings.ChatTemplate, err = fetch.ChatTemplate(ctx, sibling, r.Settings.CacheDir, r.Log)
 		return true, err
 	}
 	if !needed {
 		return false, nil
 	}
-	c.explain("data.chat_template", "%s: the model has none; name a Jinja file, or an instruct model with this tokenizer", placeholder)
-	c.todo = append(c.todo, fmt.Sprintf("the rows are chats, but %s has no chat template; set data.chat_template to a Jinja file "+
+	ms.explain("data.chat_template", "%s: the model has none; name a Jinja file, or an instruct model with this tokenizer", placeholder)
+	ms.todo = append(ms.todo, fmt.Sprintf("the rows are chats, but %s has no chat template; set data.chat_template to a Jinja file "+
 		"or to an instruct model with the same tokenizer, or repeat init with --chat-template", r.Model.Name))
 	if err := r.UseScratch(); err != nil {
 		return false, err
@@ -94,9 +94,9 @@ func (c *Config) supplyChatTemplate(ctx context.Context, r *defaults.Reader, nee
 }
 
 // notePlainPrompts says if the examples of d are no chats only because the model has no template.
-func (c *Config) notePlainPrompts(d *data.Data) {
-	if !d.Train.IsPlainText() && !c.Chats && c.Model.Pretrained && !c.Reader.Settings.Template.Chat && !c.fixed["data.template.chat"] {
-		c.Notes = append(c.Notes, fmt.Sprintf("%s has no chat template, so the result answers only prompts in the form that data inspect shows; "+
-			"for a model that chats, repeat init with --chat-template", c.Model.Name))
+func (ms *measurer) notePlainPrompts(d *data.Data) {
+	if !d.Train.IsPlainText() && !ms.Chats && ms.Model.Pretrained && !ms.Reader.Settings.Template.Chat && !ms.fixed["data.template.chat"] {
+		ms.notef("%s has no chat template, so the result answers only prompts in the form that data inspect shows; "+
+			"for a model that chats, repeat init with --chat-template", ms.Model.Name)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -13,9 +14,70 @@ import (
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
+	"github.com/gofsdp/gofsdp/internal/rl/endpoint"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/internal/rl/toolchat"
 )
+
+const (
+	// episodeImages is the value of imagesKey if the first request has a new image.
+	episodeImages = 16
+	imagesKey     = "train.grpo.max_episode_images"
+)
+
+// measureFirstRequests runs the function on a few rows, up to its first request. If that fails, it sets
+// codeFailure and guesses, as tryRewards explains.
+func (ms *measurer) measureFirstRequests(
+	ctx context.Context, m *defaults.Model, d *data.Data, prompts []*data.Prompt,
+) (first defaults.FirstRequests, _ error) {
+	g := &ms.cfg.Train.GRPO
+	guess := defaults.AssumeFirstRequests(d)
+	set, err := reward.Open(ctx, reward.Options{
+		Episode: g.Episode, Files: g.RewardFiles, Packages: g.RewardPackages,
+		ToolTimeout: g.ToolTimeout, EpisodesMayFail: true,
+	})
+	if err != nil {
+		ms.codeFailure = err
+		return guess, ctx.Err()
+	}
+	defer set.Close()
+	set.Describe(reward.Run{Columns: d.Prompts.Columns()})
+	server, err := endpoint.Listen(d.Tokenizer)
+	if err != nil {
+		return first, err
+	}
+	defer server.Close()
+	images, err := imagefeed.NewObservations(d.Images, cmp.Or(g.MaxEpisodeImages, episodeImages))
+	if err != nil {
+		images = nil // the model reads only text
+	}
+	tried, _ := sampleForTools(set, prompts) // only an environment's rows can be wrong
+	var episodes []endpoint.Options
+	for i, p := range tried {
+		episodes = append(episodes, endpoint.Options{
+			Prompt: p, GroupSeed: uint64(i), MaxCalls: math.MaxInt32,
+			MaxPromptTokens: m.Config.MaxPositions, Images: images,
+		})
+	}
+	requests, err := server.FirstRequests(ctx, set, episodes)
+	for _, request := range requests {
+		if request != nil && len(request.Question.PromptIDs) > first.Tokens {
+			ids := request.Question.PromptIDs
+			first = defaults.FirstRequests{Tokens: len(ids)}
+			first.ImageTokens = len(slices.DeleteFunc(ids, func(id int32) bool { return int(id) < m.Config.Vocab }))
+		}
+	}
+	if err != nil || first.Tokens == 0 {
+		ms.codeFailure = cmp.Or(err, set.Failure(0), fmt.Errorf("%s: %w", g.Episode, reward.ErrNoCall))
+		return guess, ctx.Err()
+	}
+	if images != nil && images.Len() > 0 {
+		ms.set(imagesKey, max(episodeImages, 2*images.Len()/len(episodes)), "distinct images that an episode may add to those of its row")
+	} else {
+		first.ImageTokens = 0
+	}
+	return first, nil
+}
 
 const (
 	triedRows = 8 // evenly spaced rows on which the environment is reset
@@ -23,55 +85,17 @@ const (
 	maxFailedEpisodes = 0.5
 )
 
-// toolCode returns the entries of the tools and the environment. It is empty for single-turn runs.
-func (c *Config) toolCode() []string {
-	return reward.Entries(nil, c.cfg.Train.GRPO.Tools, c.cfg.Train.GRPO.EnvironmentFactory, c.cfg.Train.GRPO.Episode)
-}
-
-func (c *Config) hasTools() bool { return len(c.toolCode()) > 0 }
-func (c *Config) hasEnvironment() bool {
-	return c.cfg.Train.GRPO.EnvironmentFactory != "" || c.hasEpisodeFunction()
-}
-
-// applyTools puts --tool and --environment into the configuration. It runs no code.
-func (c *Config) applyTools(o Options) error {
-	g := &c.cfg.Train.GRPO
-	if o.Environment != "" && c.fixed[reward.EnvironmentKey] {
-		return fmt.Errorf("--environment: cannot be combined with --set %s; leave out one of them", reward.EnvironmentKey)
-	}
-	g.Tools, g.EnvironmentFactory = append(g.Tools, o.Tools...), cmp.Or(o.Environment, g.EnvironmentFactory)
-	if err := c.applyEpisode(o.Episode); err != nil || c.hasEpisodeFunction() {
-		return err
-	}
-	for i, entry := range c.toolCode() {
-		flag := "--tool"
-		key := reward.ToolsKey
-		reason := "they run the model's arguments without a sandbox"
-		if i == len(g.Tools) {
-			flag = "--environment"
-			key = reward.EnvironmentKey
-			reason = "its methods run the model's arguments without a sandbox"
-		}
-		if err := cmp.Or(reward.CheckToolSpec(entry), reward.CheckSource(".", entry)); err != nil {
-			return fmt.Errorf("%s: %w", flag, err)
-		}
-		c.explain(key, "%s", reason)
-	}
-	if c.hasEnvironment() {
-		c.set(reward.MaxFailedKey, maxFailedEpisodes, "episodes whose environment fails are left out; the run stops beyond this share of a rollout")
-	}
-	return nil
-}
-
 // measureEpisodes returns the tokens to allow beyond a row's prompt for the schemas and the text from reset. It
-// runs the code on a few rows. If that fails, it sets c.codeFailure and guesses, as tryRewards explains.
-func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*data.Prompt, log func(string, ...any)) (added int, _ error) {
-	g := c.cfg.Train.GRPO
+// runs the code on a few rows. If that fails, it sets codeFailure and guesses, as tryRewards explains.
+func (ms *measurer) measureEpisodes(
+	ctx context.Context, d *data.Data, prompts []*data.Prompt, log func(string, ...any),
+) (added int, _ error) {
+	g := ms.cfg.Train.GRPO
 	set, err := reward.Open(ctx, reward.Options{
 		Tools: g.Tools, Environment: g.EnvironmentFactory, Files: g.RewardFiles, Packages: g.RewardPackages, ToolTimeout: g.ToolTimeout,
 		DoneAttribute: g.DoneAttribute, EpisodesMayFail: g.MaxFailedEpisodes > 0, Images: g.MaxEpisodeImages > 0,
 	})
-	c.codeFailure = err
+	ms.codeFailure = err
 	if err != nil {
 		return defaults.AssumedAddedTokens, ctx.Err()
 	}
@@ -94,7 +118,7 @@ func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*d
 	var lastFailure error
 	for i, p := range sample {
 		observations, err := set.Reset(ctx, []reward.Start{{Where: p.Where, Prompt: p.Input, Row: p.Row, Seed: uint64(i)}})
-		c.codeFailure = err
+		ms.codeFailure = err
 		if err != nil {
 			return max(added, defaults.AssumedAddedTokens), ctx.Err()
 		}
@@ -105,7 +129,7 @@ func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*d
 		doneAttribute = cmp.Or(doneAttribute, set.SuggestedDoneAttribute())
 		schemas, _ := set.Schemas(p.Row) // sampleForTools has checked the row
 		episode, err := toolchat.Open(p.Question, d.Tokenizer, schemas, observations[0], images)
-		if err != nil && c.hasStandIns() { // the user has yet to supply a chat template
+		if err != nil && ms.hasStandIns() { // the user has yet to supply a chat template
 			return defaults.AssumedAddedTokens, nil
 		} else if err != nil {
 			return 0, exit.User(errors.New(strings.NewReplacer("set data.chat_template to", "repeat init with --chat-template and", "set data.template.prompt", "name its column with --prompt-column").Replace(err.Error())))
@@ -116,14 +140,14 @@ func (c *Config) measureEpisodes(ctx context.Context, d *data.Data, prompts []*d
 		added = max(added, len(episode.Question.PromptIDs)-len(p.PromptIDs)+length)
 	}
 	if measured == nil {
-		c.codeFailure = lastFailure
+		ms.codeFailure = lastFailure
 		return defaults.AssumedAddedTokens, nil
 	}
 	if lastFailure != nil {
-		c.Notes = append(c.Notes, text.Safef("%v; training leaves out such episodes", lastFailure))
+		ms.Notes = append(ms.Notes, text.Safef("%v; training leaves out such episodes", lastFailure))
 	}
 	if doneAttribute != "" && g.DoneAttribute == "" {
-		c.Notes = append(c.Notes, fmt.Sprintf("%s has the attribute %s; to end an episode once that is true, repeat init with --force --set train.grpo.done_attribute=%[2]s",
+		ms.Notes = append(ms.Notes, fmt.Sprintf("%s has the attribute %s; to end an episode once that is true, repeat init with --force --set train.grpo.done_attribute=%[2]s",
 			g.EnvironmentFactory, doneAttribute))
 	}
 	longest, median := slices.Max(resetLengths), slices.Sorted(slices.Values(resetLengths))[len(measured)/2]

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
@@ -30,113 +28,94 @@ type alternative struct {
 const setInt8, setNF4 = "train.lora.base=" + peft.Int8, "train.lora.base=" + peft.NF4
 
 // smallerBases lists the quantized bases that are smaller than the configured one, from the mildest on.
-func (c *Config) smallerBases() (list []alternative) {
-	base := c.cfg.Train.LoRA.Base
+func (ad advisor) smallerBases() (list []alternative) {
+	base := ad.cfg.Train.LoRA.Base
 	if base == peft.NF4 {
 		return nil
 	}
-	if base != peft.Int8 && c.Model.Config.Experts.Count == 0 {
+	if base != peft.Int8 && ad.Model.Config.Experts.Count == 0 {
 		list = append(list, alternative{"--set " + setInt8, []string{setInt8}, "an 8-bit base, which changes results slightly", 0.5})
 	}
 	return append(list, alternative{"--set " + setNF4, []string{setNF4}, "a 4-bit base, whose effect on quality is unmeasured", 0.5})
 }
 
 // alternatives lists those that apply, from the mildest on.
-func (c *Config) alternatives() []alternative {
+func (ad advisor) alternatives() []alternative {
 	const adapterCompute = 0.25 // adapters save the weights' gradients and any recomputation
 	switch {
-	case c.Model.IsAdapter:
+	case ad.Model.IsAdapter:
 		return nil
-	case c.cfg.Train.LoRA.Rank > 0:
-		return c.smallerBases()
-	case !c.Model.Pretrained || c.fixed["train.lora.rank"]: // --lora would not override a rank of 0
+	case ad.cfg.Train.LoRA.Rank > 0:
+		return ad.smallerBases()
+	case !ad.Model.Pretrained || ad.fixed["train.lora.rank"]: // --lora would not override a rank of 0
 		return nil
 	}
 	lora := []string{fmt.Sprint("train.lora.rank=", loraRank)}
-	if c.defersMerge() {
+	if ad.defersMerge() {
 		lora = append(lora, "train.lora.merge=false")
 	}
 	list := []alternative{{"--lora", lora, "adapters instead of all weights", adapterCompute}}
-	for _, base := range c.smallerBases() {
+	for _, base := range ad.smallerBases() {
 		list = append(list, alternative{"--lora " + base.flags, slices.Concat(lora, base.set), "adapters on " + base.caveat, adapterCompute})
 	}
 	return list
 }
 
-// clusterJob plans the job that deploy run would create from the file, after these assignments.
-func (c *Config) clusterJob(ctx context.Context, set ...string) (jobtime.Job, error) {
-	var cfg config.Config
-	b := config.Bind(&cfg)
-	b.Load("init", c.YAML())
-	for _, assignment := range set {
-		b.Set(assignment)
-	}
-	workload.SetDefaultSize(&cfg, b, deploy.Options{})
-	if err := b.Check(); err != nil {
-		return jobtime.Job{}, err
-	}
-	src, err := cfg.Train.ResolveModel(c.Model.Local)
-	if err != nil {
-		return jobtime.Job{}, err
-	}
-	return preflight.RoughJob(ctx, cfg, b.Sources(), src, c.Volume, c.DeriveFor)
-}
-
 // noteMemoryShortage reports a job that fits in no plan, with the mildest alternative that does.
-func (c *Config) noteMemoryShortage(ctx context.Context, job jobtime.Job, shortage error) {
+func (ad advisor) noteMemoryShortage(ctx context.Context, job jobtime.Job, shortage error) {
 	note := fmt.Sprintf("on %d × %s, %v", job.Config.Scaling.Nodes, job.Hardware.Name, shortage)
-	for _, a := range c.alternatives() {
-		if _, err := c.clusterJob(ctx, a.set...); err == nil {
+	for _, a := range ad.alternatives() {
+		if _, err := ad.clusterJob(ctx, a.set...); err == nil {
 			note += fmt.Sprintf(". It fits if you repeat init with %s, for %s", a.flags, a.caveat)
 			break
 		}
 	}
-	c.Notes = append(c.Notes, note)
+	ad.Notes = append(ad.Notes, note)
 }
 
 // noteInt8Fits names an int8 base if init chose NF4 for a dense model, and the job does not need it.
-func (c *Config) noteInt8Fits(ctx context.Context) {
-	if c.cfg.Train.LoRA.Base != peft.NF4 || c.fixed["train.lora.base"] || c.Model.IsAdapter || c.Model.Config.Experts.Count > 0 {
+func (ad advisor) noteInt8Fits(ctx context.Context) {
+	if ad.cfg.Train.LoRA.Base != peft.NF4 || ad.fixed["train.lora.base"] || ad.Model.IsAdapter || ad.Model.Config.Experts.Count > 0 {
 		return
 	}
-	if job, err := c.clusterJob(ctx, setInt8); err == nil && !(c.cfg.Train.Generates() && predict.GathersPerToken(job.Chosen.Plan)) {
-		c.Notes = append(c.Notes, fmt.Sprintf("on %d × %s, an 8-bit base fits too, and changes the model less than the chosen 4-bit one; to use it, repeat init with --set %s",
+	if job, err := ad.clusterJob(ctx, setInt8); err == nil && !(ad.cfg.Train.Generates() && predict.GathersPerToken(job.Chosen.Plan)) {
+		ad.Notes = append(ad.Notes, fmt.Sprintf("on %d × %s, an 8-bit base fits too, and changes the model less than the chosen 4-bit one; to use it, repeat init with --set %s",
 			job.Config.Scaling.Nodes, job.Hardware.Name, setInt8))
 	}
 }
 
-// NoteClusterJob names what would keep the RayJob from starting, or make it much faster.
+// noteClusterJob names what would keep the RayJob from starting, or make it much faster.
 // A job that cannot be planned gets no note; gofsdp plan gives the reason.
-func (c *Config) NoteClusterJob(ctx context.Context) {
-	if len(c.todo) > 0 {
+func (ad advisor) noteClusterJob(ctx context.Context) {
+	if len(ad.todo) > 0 {
 		return
 	}
-	c.noteInt8Fits(ctx)
-	defaultCluster := c.cfg.Scaling.Hardware == "" && !c.fixed["scaling.num_workers"]
-	if defaultCluster && c.result() == "adapter" && len(c.alternatives()) == 0 && !c.fixed[stepsize.LengthKey] {
+	ad.noteInt8Fits(ctx)
+	defaultCluster := ad.cfg.Scaling.Hardware == "" && !ad.fixed["scaling.num_workers"]
+	if defaultCluster && ad.result() == "adapter" && len(ad.alternatives()) == 0 && !ad.fixed[stepsize.LengthKey] {
 		return
 	}
-	job, err := c.clusterJob(ctx)
+	job, err := ad.clusterJob(ctx)
 	if err != nil {
 		if job.Chosen.Plan != nil && !job.Chosen.Fits {
-			c.noteMemoryShortage(ctx, job, err)
+			ad.noteMemoryShortage(ctx, job, err)
 		}
 		return
 	}
 	if job.Chosen.Plan.Adapter == nil && job.Results == jobtime.Head &&
-		c.cfg.Run.Checkpoint.Every != "off" && job.PeakBytes > workload.ExampleHeadRoom {
-		c.Notes = append(c.Notes, fmt.Sprintf("for deploy run, checkpoints and the model need %s on the head's disk, and AWS's example cluster has room for about %s; "+
+		ad.cfg.Run.Checkpoint.Every != "off" && job.PeakBytes > workload.ExampleHeadRoom {
+		ad.Notes = append(ad.Notes, fmt.Sprintf("for deploy run, checkpoints and the model need %s on the head's disk, and AWS's example cluster has room for about %s; "+
 			"unless your head is larger%s", text.Bytes(job.PeakBytes), text.Bytes(workload.ExampleHeadRoom),
 			text.Remedies("set run.storage_path to an S3 URI (s3://BUCKET/runs)", "repeat init with --lora", "set run.checkpoint.every: off")))
 	}
-	if c.fixed[stepsize.LengthKey] {
+	if ad.fixed[stepsize.LengthKey] {
 		if advice := job.ShorterLengthAdvice(job.Chosen); advice != "" {
-			c.Notes = append(c.Notes, advice)
+			ad.Notes = append(ad.Notes, advice)
 			return // the other comparisons would start from a needlessly slow job
 		}
 	}
 	now, gain := job.Estimate(), 2.0
-	if c.cfg.Train.Generates() { // its jobs take hours, so a third is worth a note
+	if ad.cfg.Train.Generates() { // its jobs take hours, so a third is worth a note
 		gain = 1.5
 	}
 	noteIfFaster := func(flags, caveat string, other jobtime.Job) bool {
@@ -144,7 +123,7 @@ func (c *Config) NoteClusterJob(ctx context.Context) {
 		if gain*then.Seconds >= now.Seconds {
 			return false
 		}
-		c.Notes = append(c.Notes, fmt.Sprintf("on %d × %s, the job is predicted to take %s (%.3g s per step), but %s (%.3g s per step) if you repeat init with %s, for %s",
+		ad.Notes = append(ad.Notes, fmt.Sprintf("on %d × %s, the job is predicted to take %s (%.3g s per step), but %s (%.3g s per step) if you repeat init with %s, for %s",
 			job.Config.Scaling.Nodes, now.Hardware, jobtime.Format(now.Seconds),
 			now.Step, jobtime.Format(then.Seconds), then.Step, flags, caveat))
 		return true
@@ -155,8 +134,8 @@ func (c *Config) NoteClusterJob(ctx context.Context) {
 	}
 	// Without rollouts, a smaller base cannot halve a step that is mostly compute.
 	step := job.Chosen.Prediction
-	computeBound := job.Chosen.Plan.Adapter != nil && !c.cfg.Train.Generates() && 3*step.Compute > 2*step.Step
-	for _, a := range c.alternatives() {
+	computeBound := job.Chosen.Plan.Adapter != nil && !ad.cfg.Train.Generates() && 3*step.Compute > 2*step.Step
+	for _, a := range ad.alternatives() {
 		if computeBound || !canGain(a.minCompute) {
 			break
 		}
@@ -164,7 +143,7 @@ func (c *Config) NoteClusterJob(ctx context.Context) {
 			continue
 		}
 		// A 4-bit base saves only the gathering of frozen weights.
-		other, err := c.clusterJob(ctx, a.set...)
+		other, err := ad.clusterJob(ctx, a.set...)
 		if err == nil && (noteIfFaster(a.flags, a.caveat, other) || other.Chosen.Prediction.Bottleneck() == "compute") {
 			break
 		}

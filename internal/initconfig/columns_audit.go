@@ -20,7 +20,7 @@ const triedBytes = 16 << 20
 
 // tried returns the command that names n with an example of what it trains, or the reason why it cannot read the rows.
 // If only some rows are bad, the command skips them. Further lines count those, and the rows without an answer.
-func (c chooser) tried(ctx context.Context, n columns.Names) (string, error) {
+func (c guesser) tried(ctx context.Context, n columns.Names) (string, error) {
 	m := c.set.table.Map(n, columns.Use{Rewards: c.generates})
 	if m.Err != nil {
 		return "", m.Err
@@ -34,10 +34,10 @@ func (c chooser) tried(ctx context.Context, n columns.Names) (string, error) {
 	if c.set.imageColumn(m) == "" { // m.Image has videos
 		s.Images.Column = ""
 	}
-	s.EmptyAnswers = c.config.EmptyAnswers()
+	s.EmptyAnswers = c.finder.EmptyAnswers()
 	omitted, err := omittedRows(ctx, s)
 	if err == nil {
-		return c.config.command(n) + c.set.table.Preview(m) + omitted, nil
+		return c.finder.command(n) + c.set.table.Preview(m) + omitted, nil
 	} else if !errors.Is(err, chat.ErrSkippable) {
 		return "", err
 	}
@@ -45,7 +45,7 @@ func (c chooser) tried(ctx context.Context, n columns.Names) (string, error) {
 	if omitted, err = omittedRows(ctx, s); err != nil {
 		return "", err
 	}
-	return c.config.command(n, "data.bad_rows=skip") + c.set.table.Preview(m) + omitted, nil
+	return c.finder.command(n, "data.bad_rows=skip") + c.set.table.Preview(m) + omitted, nil
 }
 
 // omittedRows reads the data, and returns a line for each kind of row that is bad or left out.
@@ -62,28 +62,28 @@ func omittedRows(ctx context.Context, s data.Settings) (lines string, err error)
 }
 
 // keepLayout returns the command that leaves the rows in their layout.
-func (c chooser) keepLayout() string {
-	return c.config.command(c.config.options.Columns, c.set.key("rows")+"="+data.FormatAuto)
+func (c guesser) keepLayout() string {
+	return c.finder.command(c.finder.options.Columns, c.set.key("rows")+"="+data.FormatAuto)
 }
 
 // auditChats checks rows whose layout reads one column of messages, as n does. It stops init if their reply is in another.
-func (c chooser) auditChats(ctx context.Context, n columns.Names) error {
+func (c guesser) auditChats(ctx context.Context, n columns.Names) error {
 	g := c.guess(c.set.names)
-	if c.config.isFixed(c.set, "rows") || !slices.Contains(n.Prompt, g.Question) {
+	if c.finder.isFixed(c.set, "rows") || !slices.Contains(n.Prompt, g.Question) {
 		return nil
 	}
 	if g.Other != nil && strings.HasPrefix(g.Other.Answer(), g.Question+".") {
-		c.notef("each list in column %q is read as the turns of one chat%s", g.Question, c.advice(ctx, g.Other.Condition, g.Other.Names))
+		c.finder.notef("each list in column %q is read as the turns of one chat%s", g.Question, c.advice(ctx, g.Other.Condition, g.Other.Names))
 	}
 	if key, unwrapped := c.set.table.WrappedReplies(g.Question); key != "" {
 		advice := "; to train only its text, make that the message's content"
 		if unwrapped != nil {
 			advice = c.advice(ctx, "to train only its text", *unwrapped)
 		}
-		c.notef("each reply is an object, and is trained as JSON, like {%.40q: ...}%s", key, advice)
+		c.finder.notef("each reply is an object, and is trained as JSON, like {%.40q: ...}%s", key, advice)
 	}
 	if g.MayBeLog {
-		c.notef("no chat in column %q ends with a reply; their earlier replies are trained%s", g.Question, c.advice(ctx, g.Other.Condition, g.Other.Names))
+		c.finder.notef("no chat in column %q ends with a reply; their earlier replies are trained%s", g.Question, c.advice(ctx, g.Other.Condition, g.Other.Names))
 	}
 	if !g.IsLog {
 		return nil
@@ -100,7 +100,7 @@ func (c chooser) auditChats(ctx context.Context, n columns.Names) error {
 }
 
 // advice returns a purpose with its command, to follow a message, or "" if that command would fail.
-func (c chooser) advice(ctx context.Context, purpose string, n columns.Names) string {
+func (c guesser) advice(ctx context.Context, purpose string, n columns.Names) string {
 	command, err := c.tried(ctx, n)
 	if err != nil {
 		return ""
@@ -125,11 +125,11 @@ func columnList(paths []string) string {
 }
 
 // auditLayout checks rows that stay in their layout, which reads the same columns as n.
-func (c chooser) auditLayout(ctx context.Context, n columns.Names, alsoRead ...string) error {
+func (c guesser) auditLayout(ctx context.Context, n columns.Names, alsoRead ...string) error {
 	a := c.set.table.Audit(n, alsoRead...)
-	if a.Needed != nil && !c.config.isFixed(c.set, "rows") {
+	if a.Needed != nil && !c.finder.isFixed(c.set, "rows") {
 		return c.neededError(ctx, n, a, c.keepLayout()+c.previewLayout(n))
-	} else if c.config.isFixed(c.set, "rows") {
+	} else if c.finder.isFixed(c.set, "rows") {
 		a.Needed = nil // the user has chosen
 	}
 	c.noteOmissions(ctx, n, a)
@@ -137,14 +137,14 @@ func (c chooser) auditLayout(ctx context.Context, n columns.Names, alsoRead ...s
 }
 
 // neededError stops init for columns that the task needs. without is the command that leaves them out all the same, with its preview.
-func (c chooser) neededError(ctx context.Context, n columns.Names, a columns.Audit, without string) error {
+func (c guesser) neededError(ctx context.Context, n columns.Names, a columns.Audit, without string) error {
 	with := c.advice(ctx, "to add that to the prompt", c.set.table.With(n, a.Needed))
 	return fmt.Errorf("%s of %s would be left out, but %s%s\nto train without it:\n  %s",
 		columnList(a.Needed), c.set.name(), a.Reason, with, without)
 }
 
 // readBySettings returns the columns that the templates of --set read. They may be all.
-func (c chooser) readBySettings() (read []string) {
+func (c guesser) readBySettings() (read []string) {
 	t := c.set.settings.Template
 	for _, source := range []string{t.Text, t.Prompt, t.Completion, t.Chosen, t.Rejected} {
 		compiled, err := columns.Compile(source)
@@ -160,7 +160,7 @@ func (c chooser) readBySettings() (read []string) {
 }
 
 // auditSettings names what the templates or the layout of --set leave out.
-func (c chooser) auditSettings() {
+func (c guesser) auditSettings() {
 	s := c.set.settings
 	read := c.readBySettings()
 	switch layout := columns.LayoutNamed(s.Rows); {
@@ -180,22 +180,22 @@ func (c chooser) auditSettings() {
 // "draft" could put the answer into the prompt.
 const addColumnAdvice = "; to add one that does not reveal the answer, give --prompt-column for each column of the prompt"
 
-func (c chooser) noteUnread(a columns.Audit) { c.noteUnreadWith(a, "") }
+func (c guesser) noteUnread(a columns.Audit) { c.noteUnreadWith(a, "") }
 
-func (c chooser) noteUnreadWith(a columns.Audit, advice string) {
-	if c.config.usesReward(reward.Python) || c.config.hasEnvironment() { // they receive all columns
+func (c guesser) noteUnreadWith(a columns.Audit, advice string) {
+	if c.finder.usesReward(reward.Python) || c.finder.hasEnvironment() { // they receive all columns
 		return
 	}
 	if a.Unread != nil {
-		c.notef("left out of %s, although the text differs between rows: %s%s", c.set.name(), columnList(a.Unread), advice)
+		c.finder.notef("left out of %s, although the text differs between rows: %s%s", c.set.name(), columnList(a.Unread), advice)
 	}
 }
 
 // noteOmissions names what n leaves out of the rows, with the commands that read it.
-func (c chooser) noteOmissions(ctx context.Context, n columns.Names, a columns.Audit) {
+func (c guesser) noteOmissions(ctx context.Context, n columns.Names, a columns.Audit) {
 	table, advice := c.set.table, ""
 	if a.Needed != nil {
-		c.notef("%s is left out, but %s%s", columnList(a.Needed), a.Reason, c.advice(ctx, "to add that to the prompt", table.With(n, a.Needed)))
+		c.finder.notef("%s is left out, but %s%s", columnList(a.Needed), a.Reason, c.advice(ctx, "to add that to the prompt", table.With(n, a.Needed)))
 	} else if n.Prompt != nil || n.Image != "" {
 		advice = addColumnAdvice
 	}
@@ -205,11 +205,11 @@ func (c chooser) noteOmissions(ctx context.Context, n columns.Names, a columns.A
 		if a.PerItem != nil {
 			advice = c.advice(ctx, "for an example per item", *a.PerItem)
 		}
-		c.notef("the paths read only %s%s", strings.Join(a.Lists, ", and "), advice)
+		c.finder.notef("the paths read only %s%s", strings.Join(a.Lists, ", and "), advice)
 	}
 	if a.Verdict != "" {
 		n.Preference = a.Verdict
-		c.notef("column %.40q seems to say which reply is better, but %.40q is preferred in every row%s",
+		c.finder.notef("column %.40q seems to say which reply is better, but %.40q is preferred in every row%s",
 			a.Verdict, n.Answer(), c.advice(ctx, "to order each pair by it", n))
 	}
 }

@@ -23,14 +23,14 @@ import (
 const maxImageFolders = 40
 
 // findImages finds the column and the root of a dataset's images by their content.
-func (c *Config) findImages(ctx context.Context, r *defaults.Reader, set *rowSet) error {
+func (cf *columnFinder) findImages(ctx context.Context, r *defaults.Reader, set *rowSet) error {
 	images, supported := &set.settings.Images, imagefeed.Supports(r.Model.Source)
 	if set.names.Image != "" {
 		images.Column = columns.WithoutStars(set.names.Image)
-	} else if c.isFixed(set, "images.column") && images.Column == "" {
+	} else if cf.isFixed(set, "images.column") && images.Column == "" {
 		return nil
 	}
-	if c.imported != nil && images.Column == "" { // the recipe reads none
+	if cf.imported != nil && images.Column == "" { // the recipe reads none
 		return nil
 	}
 	column, cause := set.settings.FindImageColumn(ctx)
@@ -42,7 +42,7 @@ func (c *Config) findImages(ctx context.Context, r *defaults.Reader, set *rowSet
 			images.Root = roots[0]
 			set.imageRoot = roots[0]
 		}
-	} else if cause == nil && images.Root != "" && dir != "" && len(c.options.Data) > 1 && !c.fixed[set.key("images.root")] && column != "" {
+	} else if cause == nil && images.Root != "" && dir != "" && len(cf.options.Data) > 1 && !cf.fixed[set.key("images.root")] && column != "" {
 		if roots, _ := imageRoots(ctx, set.settings, dir); len(roots) == 1 && !isSameFile(roots[0], images.Root) {
 			return fmt.Errorf("the images of %s are in %s, but data.images.root has others of the same names; leave out that --set, or set %s", set.name(), roots[0], set.key("images.root"))
 		}
@@ -51,21 +51,21 @@ func (c *Config) findImages(ctx context.Context, r *defaults.Reader, set *rowSet
 	case column != "" && supported:
 		images.Column, set.names.Image = column, cmp.Or(set.names.Image, column)
 	case !supported && (set.names.Image != "" || column != "" && !set.names.ShapesText() && !set.isMapped()):
-		names := c.options.Columns
+		names := cf.options.Columns
 		names.Image = ""
 		return fmt.Errorf("column %.40q of %s has images, but %s reads only text; name a model such as Qwen/Qwen3.5-4B, or train without them:\n  %s",
-			cmp.Or(column, set.names.Image), set.name(), r.Model.Name, c.command(names, "data.images.column=")+c.chooser(set).previewFlags(names))
+			cmp.Or(column, set.names.Image), set.name(), r.Model.Name, cf.command(names, "data.images.column=")+cf.guesser(set).previewFlags(names))
 	case !supported:
 		set.imageRoot = ""
 	case cause != nil:
-		return c.unreadableImages(ctx, r, set, cause)
+		return cf.unreadableImages(ctx, r, set, cause)
 	}
 	return nil
 }
 
 // unreadableImages returns an error with the command that reads the images, if it finds one. A root outside
 // the data's folder is only suggested, because the user must name every folder that rows can reach.
-func (c *Config) unreadableImages(ctx context.Context, r *defaults.Reader, set *rowSet, cause error) error {
+func (cf *columnFinder) unreadableImages(ctx context.Context, r *defaults.Reader, set *rowSet, cause error) error {
 	purpose, setting := "to train without them", set.key("images.column")+"="
 	link, isLink := errors.AsType[*pixels.LinkError](cause)
 	switch dir := set.folder(); {
@@ -94,14 +94,14 @@ func (c *Config) unreadableImages(ctx context.Context, r *defaults.Reader, set *
 		cause = fmt.Errorf("%w, and data.images.strip_prefix to the folder that it replaces, such as %s", cause, filepath.Dir(missing))
 	}
 	if link := linkToImages(set.folder(), cause); link != "" && strings.HasSuffix(setting, "=") {
-		return fmt.Errorf("no image can be read: %w\nanother folder has a file of that name; if those are the images:\n  %s && %s", cause, link, c.command(names)+c.chooser(set).previewFlags(names))
+		return fmt.Errorf("no image can be read: %w\nanother folder has a file of that name; if those are the images:\n  %s && %s", cause, link, cf.command(names)+cf.guesser(set).previewFlags(names))
 	} else if strings.HasSuffix(setting, "=") && names.Image != "" {
 		return fmt.Errorf("--image-column: %w", cause)
 	} else if column, _ := set.settings.FindImageColumn(ctx); column != "" && !names.ShapesText() && set.lacksLayout(ctx) {
-		names = c.chooser(set).guess(columns.Names{Image: column}).Names
+		names = cf.guesser(set).guess(columns.Names{Image: column}).Names
 		purpose = fmt.Sprintf("%s has the columns\n%s\ncheck this guess, and run it %s", set.name(), set.table, purpose)
 	}
-	return fmt.Errorf("no image can be read: %w\n%s:\n  %s", cause, purpose, c.command(names, settings...)+c.chooser(set).previewFlags(names))
+	return fmt.Errorf("no image can be read: %w\n%s:\n  %s", cause, purpose, cf.command(names, settings...)+cf.guesser(set).previewFlags(names))
 }
 
 // foreignPath returns the path of a missing image if it is outside dir, as one from another machine is.
@@ -203,26 +203,4 @@ func isSameFile(a, b string) bool {
 	first, firstErr := os.Stat(a)
 	second, err := os.Stat(b)
 	return firstErr == nil && err == nil && os.SameFile(first, second)
-}
-
-// describeImages explains the limit that has sized the images of d, and so the sequences.
-func (c *Config) describeImages(d *data.Data) {
-	c.describeVideos(d)
-	if t := d.Images; t.Len() > d.Stats.Videos {
-		var n, sum, largest int
-		for i := range t.Len() {
-			if m := t.At(i); m.Video == nil {
-				n, sum, largest = n+1, sum+m.Tokens(), max(largest, m.Tokens())
-			}
-		}
-		if d.Stats.Videos == 0 {
-			largest = t.MaxTokens() // also of those that episodes add
-		}
-		cost := "loses detail"
-		if f, _ := t.Format(); f.PixelBoxes && c.cfg.Data.Images.Coordinates == "" {
-			cost += " and misplaces any boxes, which are in pixels"
-		}
-		c.set("data.images.max_tokens", c.cfg.Data.Images.MaxTokens, "%s, mean %d and largest %d tokens; a lower limit is faster, but %s",
-			text.Count(n, "image"), sum/n, largest, cost)
-	}
 }

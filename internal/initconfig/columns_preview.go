@@ -9,12 +9,12 @@ import (
 )
 
 // preview returns the lines that follow a command which reads the same columns as n.
-func (c chooser) preview(n columns.Names) string {
+func (c guesser) preview(n columns.Names) string {
 	return c.set.table.Preview(c.set.table.Map(n, columns.Use{Rewards: c.generates}))
 }
 
 // previewLayout is preview for a command that leaves the rows in their layout.
-func (c chooser) previewLayout(n columns.Names) string {
+func (c guesser) previewLayout(n columns.Names) string {
 	m := c.set.table.Map(n, columns.Use{Rewards: c.generates})
 	layout, _, _ := c.layout()
 	m.TrainsHistory = layout.Name == columns.AlpacaRows && !c.generates
@@ -22,7 +22,7 @@ func (c chooser) previewLayout(n columns.Names) string {
 }
 
 // previewFlags is preview for a command whose flags n may leave the columns to --set, a layout or a guess.
-func (c chooser) previewFlags(n columns.Names) string {
+func (c guesser) previewFlags(n columns.Names) string {
 	table := c.set.table
 	s := c.set.settings
 	if i := slices.IndexFunc(n.Columns(), func(path string) bool { return !table.Has(path) }); i >= 0 {
@@ -55,16 +55,16 @@ func (c chooser) previewFlags(n columns.Names) string {
 const plainText = "text"
 
 // previewText is preview for that value.
-func (c chooser) previewText() string {
+func (c guesser) previewText() string {
 	return c.set.table.PreviewText("", "{{ row["+strconv.Quote(c.set.settings.TextKey)+"] }}")
 }
 
 // previewSheet returns the lines that follow the command which chooses a sheet of set's workbook.
-func (c *Config) previewSheet(ctx context.Context, set rowSet, sheet string) string {
+func (cf *columnFinder) previewSheet(ctx context.Context, set rowSet, sheet string) string {
 	set.settings.Sheet = sheet
-	set.readTable(ctx, c.options.Columns.Columns())
+	set.readTable(ctx, cf.options.Columns.Columns())
 	if set.table == nil {
 		return "\n    it has no readable rows"
 	}
-	return c.chooser(&set).previewFlags(c.options.Columns)
+	return cf.guesser(&set).previewFlags(cf.options.Columns)
 }

@@ -18,9 +18,9 @@ const (
 
 // chooseTask turns on train.task.held_out if d has answers. Free text is scored only if the model
 // is to imitate it, which a supervised run does, and if it varies, or may vary outside a sample.
-func (c *Config) chooseTask(ctx context.Context, s data.Settings, d *data.Data, supervised bool) {
-	task := &c.cfg.Train.Task
-	if len(task.Path) > 0 || c.fixed["train.task.held_out"] {
+func (ms *measurer) chooseTask(ctx context.Context, s data.Settings, d *data.Data, supervised bool) {
+	task := &ms.cfg.Train.Task
+	if len(task.Path) > 0 || ms.fixed["train.task.held_out"] {
 		return
 	}
 	var answers, calls []string
@@ -50,8 +50,8 @@ func (c *Config) chooseTask(ctx context.Context, s data.Settings, d *data.Data, 
 			return
 		}
 	}
-	c.set("train.task.held_out", true, "the answers are %s, so held-out rows are scored before and after training", kind)
+	ms.set("train.task.held_out", true, "the answers are %s, so held-out rows are scored before and after training", kind)
 	if batch := max(taskCacheTokens/s.SequenceLength, 1); batch < task.Batch {
-		c.set("train.task.batch", batch, "replies at once; each needs a KV cache of a long sequence")
+		ms.set("train.task.batch", batch, "replies at once; each needs a KV cache of a long sequence")
 	}
 }

@@ -1,0 +1,80 @@
+package initconfig
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/planner/trained"
+)
+
+// chooseRowKeys chooses the columns, and gives the data section's other open keys the values of the model's training.
+func (cf *columnFinder) chooseRowKeys(ctx context.Context) error {
+	if cf.imported != nil {
+		err := cf.chooseColumns(ctx, cf.Reader)
+		cf.pinRecipeRows(ctx)
+		return err
+	}
+	local, open := cf.localRows()
+	flags := cf.options.Columns
+	cf.addsInstruction = slices.Contains(open, trained.PromptKey) && !cf.earlier.Instruction.IsZero()
+	if cf.cfg.Data.Template.Prompt == "" { // an empty value only turns off the inheritance
+		delete(cf.fixed, trained.PromptKey)
+	}
+	if flags.Instruction != "" || flags.Prompt != nil && !cf.earlier.Lacks(trained.PromptKey) { // mapColumns writes the prompt
+		open = slices.DeleteFunc(open, func(key string) bool { return key == trained.PromptKey })
+	}
+	if flags.Answers != nil {
+		local.Data.Template.Completion = "{{ row }}" // stands in for the template that mapColumns writes
+	}
+	if _, err := cf.inherit(ctx, local, open); err != nil {
+		return err
+	}
+	if err := cf.chooseColumns(ctx, cf.Reader); err != nil {
+		return err
+	}
+	local, open = cf.localRows() // rows that looked like documents may have prompts now
+	stage, err := cf.inherit(ctx, local, open)
+	if stage.LacksInstruction {
+		return exit.User(trained.ErrLacksInstruction)
+	}
+	cf.Notes = append(cf.Notes, stage.Notes...)
+	return err
+}
+
+// localRows returns the configuration with local data, and the keys of its data section that it may inherit.
+func (cf *columnFinder) localRows() (local config.Config, open []string) {
+	local = cf.cfg
+	local.Data = cf.Reader.Settings
+	if !cf.fixed["train.objective"] && !local.Train.Generates() {
+		local.Train.Objective = "" // the rows decide
+	}
+	return local, slices.DeleteFunc(cf.openKeys(), func(key string) bool { return key == trained.DropoutKey })
+}
+
+// pinRecipeRows writes the keys that the run would inherit, since the recipe's trainer inherits none of them.
+func (cf *columnFinder) pinRecipeRows(ctx context.Context) {
+	local, open := cf.localRows()
+	stage, err := cf.earlier.Inherit(ctx, local, open)
+	_, inheritsChats := stage.Values["data.template.completion"]
+	for _, key := range open {
+		if _, inherits := stage.Values[key]; inherits && !strings.HasPrefix(key, "data.template.") ||
+			(inherits || err != nil) && (key == trained.SystemKey || key == trained.PromptKey) ||
+			(inheritsChats || stage.LacksInstruction) && key == trained.PromptKey {
+			cf.explain(key, "keeps the recipe's job")
+		}
+	}
+}
+
+// mapColumns returns the templates of a dataset's named columns, and whether they have the instruction of the model's training.
+func (cf *columnFinder) mapColumns(set *rowSet, use columns.Use) (_ columns.Mapping, hasInstruction bool) {
+	if n := set.names; cf.addsInstruction && n.Prompt != nil && n.Instruction == "" && !cf.earlier.Instruction.IsIn(set.table) {
+		if m, ok := cf.earlier.MapWithInstruction(set.table, n, use); ok {
+			return m, true
+		}
+	}
+	return set.table.Map(set.names, use), false
+}
