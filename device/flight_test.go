@@ -25,7 +25,9 @@ func (d *diary) End(err error) {
 
 func TestAnObserverIsToldOfEachOperationInOrder(t *testing.T) {
 	for name, d := range map[string]Device{
-		"reference": testdevice.NewReference(), "delayer": testdevice.NewDelayer(testdevice.NewReference(), 1, time.Microsecond), "NaN finder": NewNaNFinder(testdevice.NewReference(), nil),
+		"reference":  testdevice.NewReference(),
+		"delayer":    testdevice.NewDelayer(testdevice.NewReference(), 1, time.Microsecond),
+		"NaN finder": NewNaNFinder(testdevice.NewReference(), nil),
 	} {
 		s := d.NewStream("a")
 		e := d.NewEvent()

@@ -188,7 +188,9 @@ func TestLaunchingRecordingAndWaitingAllocateNothing(t *testing.T) {
 
 func TestSyncAfterCloseIsAnErrorOfEveryDevice(t *testing.T) {
 	for name, d := range map[string]Device{
-		"reference": testdevice.NewReference(), "delayer": testdevice.NewDelayer(testdevice.NewReference(), 1, time.Microsecond), "NaN finder": NewNaNFinder(testdevice.NewReference(), nil),
+		"reference":  testdevice.NewReference(),
+		"delayer":    testdevice.NewDelayer(testdevice.NewReference(), 1, time.Microsecond),
+		"NaN finder": NewNaNFinder(testdevice.NewReference(), nil),
 	} {
 		s := d.NewStream("a")
 		if err := errors.Join(s.Sync(), d.Close()); err != nil {

@@ -16,7 +16,8 @@ import (
 // sampleReplies draws up to length(i) tokens for prompt i.
 func sampleReplies(e *Engine, prompts [][]int32, temperature float32, length func(i int) int) ([][]Draw, error) {
 	replies := make([][]Draw, len(prompts))
-	err := e.SampleFrom(sourceOf(prompts), Sampling{Temperature: temperature, TopP: 1, Uniform: func(i, ahead int) float32 { return uniformAt(i, len(replies[i])+ahead) }}, func(i int, d Draw) bool {
+	sampling := Sampling{Temperature: temperature, TopP: 1, Uniform: func(i, ahead int) float32 { return uniformAt(i, len(replies[i])+ahead) }}
+	err := e.SampleFrom(sourceOf(prompts), sampling, func(i int, d Draw) bool {
 		replies[i] = append(replies[i], d)
 		return len(replies[i]) < length(i)
 	}, func() bool { return true })
@@ -203,7 +204,8 @@ func TestSampleComputesRepeatedPromptOnce(t *testing.T) {
 		d := Decoding{Seqs: groups * copies, CacheLen: 24, Prefill: 2, Sample: true}
 		world(t, Options{Model: cfg, Type: device.F32, Decoding: d}, nil, func(e *Engine) error {
 			var computed int
-			err := e.SampleFrom(sourceOf(prompts), Sampling{Temperature: 1, TopP: 1, Uniform: func(int, int) float32 { return 0 }}, func(int, Draw) bool { return false }, countTokens(e, &computed))
+			sampling := Sampling{Temperature: 1, TopP: 1, Uniform: func(int, int) float32 { return 0 }}
+			err := e.SampleFrom(sourceOf(prompts), sampling, func(int, Draw) bool { return false }, countTokens(e, &computed))
 			if want := groups * (promptLen - 1); computed != want {
 				t.Errorf("%s: computed %d tokens after position 0, want %d", cfg.Family, computed, want)
 			}

@@ -33,7 +33,8 @@ func TestTowerGraphsAreBounded(t *testing.T) {
 			Images: Images{Vision: v, MaxTokens: 1024, Train: training != "frozen"},
 		}
 		if training == "LoRA" {
-			o.Adapter = &model.AdapterSpec{Modules: []model.AdapterModule{{Name: "model.layers.0.self_attn.o_proj", In: shape.Hidden, Out: shape.Hidden, Rank: 16, Scale: 2}}}
+			m := model.AdapterModule{Name: "model.layers.0.self_attn.o_proj", In: shape.Hidden, Out: shape.Hidden, Rank: 16, Scale: 2}
+			o.Adapter = &model.AdapterSpec{Modules: []model.AdapterModule{m}}
 			for _, l := range vision.Linears(v, shape.Hidden) {
 				o.Adapter.Modules = append(o.Adapter.Modules, model.AdapterModule{Name: l.Name, In: l.In, Out: l.Out, Rank: 16, Scale: 2})
 			}

@@ -246,7 +246,8 @@ func checkImageReplies(t *testing.T, name string, o Options, setup rankSetup) {
 		}
 		err, proceed := load(e, initialWeights(o)), func() bool { return true }
 		if err == nil && o.Decoding.Sample {
-			err = e.SampleFrom(sourceOf(prompts), Sampling{Temperature: 0, TopP: 1, Uniform: func(int, int) float32 { return 0 }}, func(i int, d Draw) bool { return next(i, d.Token) }, proceed)
+			sampling := Sampling{TopP: 1, Uniform: func(int, int) float32 { return 0 }}
+			err = e.SampleFrom(sourceOf(prompts), sampling, func(i int, d Draw) bool { return next(i, d.Token) }, proceed)
 		} else if err == nil {
 			err = e.Generate(prompts, func(i int, logits []float32) (int32, bool) {
 				id := int32(slices.Index(logits, slices.Max(logits)))

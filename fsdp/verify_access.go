@@ -136,7 +136,8 @@ func (a *accessBuilder) microBatch(prog *Program) {
 		a.writes = append(a.writes, p.span(p.loads))
 		a.download(p.loads)
 	}
-	if w := p.rowWeights; p.RowWeights {
+	if p.RowWeights {
+		w := p.rowWeights
 		a.writes = append(a.writes, p.span(w.losses))
 		a.download(w.losses)
 		a.upload(w.weights)

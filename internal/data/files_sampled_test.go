@@ -77,7 +77,8 @@ func TestSampleEstimatesTheWholeDataset(t *testing.T) {
 			s.Path = many
 			s.SequenceLength = 256
 			change(&s)
-			ctx := context.WithValue(t.Context(), sample.LimitsKey{}, sample.Limits{Remote: 64 << 20, Local: 200_000, Sample: 128 << 10, Stream: 64 << 20})
+			ctx := context.WithValue(t.Context(), sample.LimitsKey{},
+				sample.Limits{Remote: 64 << 20, Local: 200_000, Sample: 128 << 10, Stream: 64 << 20})
 			ctx = sample.With(ctx, sample.New(ctx, 1, nil))
 			part, err := Open(ctx, s, Options{})
 			must(t, err)

@@ -197,7 +197,8 @@ func TestSampleOfLargeRowsChangesOnlyEstimates(t *testing.T) {
 		rows[i].Completion += strings.Repeat(" Wait.", int(math.Exp(1+random.NormFloat64()/2)))
 	}
 	files := encodeRows(t, rows)
-	sampled := context.WithValue(t.Context(), sample.LimitsKey{}, sample.Limits{Remote: 256 << 10, Local: 256 << 10, Sample: 48 << 10, Stream: 4 << 20})
+	sampled := context.WithValue(t.Context(), sample.LimitsKey{},
+		sample.Limits{Remote: 256 << 10, Local: 256 << 10, Sample: 48 << 10, Stream: 4 << 20})
 	// These follow from counts and lengths, or guard against the rows that were not read.
 	mayDiffer := strings.Fields("sequence_length max_sequence_length max_completion_length max_prompt_length holdout holdout_by bad_rows long_rows empty_answers " +
 		"epochs examples_per_step max_examples_per_step eval_every eval_packs lr warmup updates_per_rollout")

@@ -3,7 +3,7 @@
 //
 // It implements byte-level BPE (pre-tokenization, merges, added tokens and
 // training) for tokenizers of the GPT-2, Qwen 2 to 3.8, SmolLM2 and Llama 3 kind.
-// [Parse] rejects any unsupported setting that would change the ids, so a
+// [Load] rejects any unsupported setting that would change the ids, so a
 // tokenizer that loads is exact. The package must not know where text comes from
 // or how documents are packed.
 //

@@ -133,7 +133,8 @@ func TestTrainingSketchHasMemoryAndStepOfWholeSketch(t *testing.T) {
 			if err := errors.Join(err, wholeErr); err != nil {
 				t.Fatal(err)
 			}
-			if training.Arenas != whole.Arenas || (Workload{}).Replay(training, s.Hardware, 4) != (Workload{}).Replay(whole, s.Hardware, 4) {
+			var w Workload
+			if training.Arenas != whole.Arenas || w.Replay(training, s.Hardware, 4) != w.Replay(whole, s.Hardware, 4) {
 				t.Errorf("%+v: the training sketch has %v, and the whole one %v", variantOf(s.Base), training.Arenas, whole.Arenas)
 			}
 		}
