@@ -112,7 +112,8 @@ func runEpisodes(t *testing.T, o Options, g rankSetup, prompts [][][]int32, turn
 		if o.Decoding.Sample {
 			uniform := func(i, ahead int) float32 { return uniformAt(i/2, x.sampled[i]+ahead) }
 			sampling := Sampling{Temperature: 0.75, TopP: 1, Uniform: uniform}
-			return e.SampleFrom(sourceOf(own), sampling, func(i int, d Draw) bool { return x.add(i, d.Token, d.LogProb, d.Entropy) }, proceed)
+			next := func(i int, d Draw) bool { return x.add(i, d.Token, d.LogProb, d.Entropy) }
+			return e.SampleFrom(sourceOf(own), sampling, next, proceed)
 		}
 		return e.Generate(own, func(i int, logits []float32) (int32, bool) {
 			id := int32(slices.Index(logits, slices.Max(logits)))

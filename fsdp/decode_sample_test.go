@@ -16,7 +16,8 @@ import (
 // sampleReplies draws up to length(i) tokens for prompt i.
 func sampleReplies(e *Engine, prompts [][]int32, temperature float32, length func(i int) int) ([][]Draw, error) {
 	replies := make([][]Draw, len(prompts))
-	sampling := Sampling{Temperature: temperature, TopP: 1, Uniform: func(i, ahead int) float32 { return uniformAt(i, len(replies[i])+ahead) }}
+	uniform := func(i, ahead int) float32 { return uniformAt(i, len(replies[i])+ahead) }
+	sampling := Sampling{Temperature: temperature, TopP: 1, Uniform: uniform}
 	err := e.SampleFrom(sourceOf(prompts), sampling, func(i int, d Draw) bool {
 		replies[i] = append(replies[i], d)
 		return len(replies[i]) < length(i)
