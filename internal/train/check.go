@@ -66,8 +66,9 @@ type openedModel struct {
 	weights   *hf.Weights          // nil if they are fresh or skipped
 }
 
-// openModel resolves the model and opens its files. The caller closes the weights.
-func (w Work) openModel() (m openedModel, err error) {
+// openModel resolves the model and opens its files. It completes w.Train from a continued adapter.
+// The caller closes the weights.
+func (w *Work) openModel() (m openedModel, err error) {
 	if m.resolved, err = w.Train.resolveModel(hfcache.AtRevision(w.Model, w.Revision)); err != nil {
 		return m, err
 	}
