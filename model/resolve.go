@@ -30,6 +30,9 @@ type Source struct {
 // Hub name in the Hugging Face cache, such as Qwen/Qwen2.5-1.5B or Qwen/Qwen2.5-1.5B@REVISION.
 func Resolve(name string) (Source, error) {
 	if c, ok := Builtin(name); ok {
+		if hasWeights, _ := hfcache.CheckWeights(name); hasWeights {
+			return Source{}, fmt.Errorf("model %q is both a built-in shape without weights and a directory here; write ./%[1]s for the directory, or rename it", name)
+		}
 		return Source{Name: name, Config: c}, nil
 	}
 	if info, err := os.Stat(name); err == nil {

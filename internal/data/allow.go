@@ -22,6 +22,9 @@ const (
 	AllowWrongUnit         = "wrong_unit"
 )
 
+// TaskChecks also apply to the rows of a task, because what they find falsifies its score.
+var TaskChecks = []string{AllowWrongUnit, AllowUnusedData}
+
 // Allows reports whether Allow turns off a check.
 func (s Settings) Allows(check string) bool {
 	return slices.Contains(s.Allow, check) || slices.Contains(s.Allow, AllowAll)
@@ -36,8 +39,10 @@ func Refusal(check, problem string) error {
 	return fmt.Errorf("%s%sif you mean it, add %s to data.allow", problem, separator, check)
 }
 
-// enforces reports whether a check applies. Only the data of a training run is checked.
-func (c *corpus) enforces(check string) bool { return c.refusals != nil && !c.settings.Allows(check) }
+// enforces reports whether a check applies. Only the data of a training run and the rows of a task are checked.
+func (c *corpus) enforces(check string) bool {
+	return c.refusals != nil && !c.settings.Allows(check) && (!c.isTask || slices.Contains(TaskChecks, check))
+}
 
 // gate returns the logger for a warning that announces a wrong result. If the check applies, that
 // logger adds the warning to the errors that refused returns.

@@ -80,3 +80,9 @@ func TestCutOffCompletionsAreLeftOut(t *testing.T) {
 		t.Errorf("got %v, want one of 4 rows left out as unfinished", got)
 	}
 }
+
+func TestOnlyUnfinishedRepliesNameTheirCause(t *testing.T) {
+	s := rowSettings(t, "replies.jsonl", generatedRow("Lot:", "fi", "length"))
+	_, err := Open(t.Context(), s, Options{Tokenizer: baseTokenizer(t, turnTemplate)})
+	wantError(t, err, "all generated replies were cut off", "--tokens")
+}

@@ -34,7 +34,8 @@ type corpus struct {
 	task      taskIndex
 	summary   // of the last scan
 
-	refusals  *[]error    // see gate; nil unless the corpus is that of a training run
+	refusals  *[]error    // see gate; nil unless the corpus is that of a training run or a task
+	isTask    bool        // only TaskChecks apply
 	about     keyPrefix   // of the source that this copy of a corpus reports on
 	evaluated *contentSet // the validation and task rows that training must not repeat; may be nil
 

@@ -241,7 +241,7 @@ func (c *corpus) reportCoordinates(a boxAudit, total int) {
 		logResized = c.gate(AllowWrongUnit)
 	}
 	report(logResized, a.resized, "this model's boxes and points are pixels of the resized image, and resizing moves them",
-		"unless they are already for that size, name their unit"+text.Remedies("for the original's pixels, "+set+boxes.Pixels, "for 0 to 1000, "+set+boxes.Thousandths))
+		"unless they are already for that size or are no coordinates, name their unit"+text.Remedies("for the original's pixels, "+set+boxes.Pixels, "for 0 to 1000, "+set+boxes.Thousandths))
 	switch {
 	case unit != "":
 		checkUnit(a.outside, "a box or point is outside its image",

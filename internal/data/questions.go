@@ -158,7 +158,13 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 			yield(Prompt{}, err)
 		} else if r.Log != nil {
 			c.log = r.Log
+			if r.Scored {
+				c.refusals, c.isTask = new([]error), true
+			}
 			c.reportColumns()
+			if err := c.refused(); err != nil {
+				yield(Prompt{}, err)
+			}
 		}
 	}
 }

@@ -168,6 +168,8 @@ func (p *pass) whyUnusable(f *file) error {
 		return fmt.Errorf("%w, and neither has any other; check the answer's column, or %s", n.noAnswer, keepEmptyAnswers)
 	case n.noAnswer != nil:
 		return fmt.Errorf("%w; no other row has one, so check the answer's column", n.noAnswer)
+	case n.account.LeftOut[rowcount.Unfinished] > 0:
+		return fmt.Errorf("%s: all generated replies were cut off, failed or are malformed; generate again with a larger --tokens", f.path)
 	case n.emptyLists.rows > 0:
 		return fmt.Errorf("data.template.each: no row of %s has an item in that list; check the path", f.path)
 	}

@@ -64,6 +64,9 @@ func (in Input) FollowTraining(ctx context.Context, model Model) error {
 	var followed []string
 	from := "the model's files"
 	if m.Run != nil {
+		in.Rows.Allow = slices.Concat(in.Rows.Allow, slices.DeleteFunc(slices.Clone(data.TaskChecks), func(check string) bool {
+			return !m.Run.Data.Allows(check)
+		}))
 		var err error
 		if followed, err = in.followRun(ctx, *m.Run); err != nil {
 			return exit.User(err)

@@ -54,6 +54,19 @@ func Load(ctx context.Context, name, local string) (m Model) {
 	return m
 }
 
+// Stages returns m and the local models that it was trained from, latest first, as far as they are in their run directories.
+func (m Model) Stages(ctx context.Context) (stages []Model) {
+	for m.Run != nil && len(stages) < maxStages {
+		stages = append(stages, m)
+		base := m.Run.Model
+		m = Model{}
+		if !store.IsURI(base) {
+			m.readRun(ctx, base, 1)
+		}
+	}
+	return stages
+}
+
 // maxStages bounds the runs that are read for one model, since a run may have replaced its own base.
 const maxStages = 8
 
