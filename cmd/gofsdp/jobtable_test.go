@@ -23,6 +23,7 @@ func (j jobChoice) grpo() bool       { return j.is("kind", "grpo", "tools", "epi
 func (j jobChoice) stored() bool     { return !j.grpo() }
 func (j jobChoice) images() bool     { return j.has("images") }
 func (j jobChoice) videos() bool     { return j.is("images", "video", "mixed") }
+func (j jobChoice) texts() bool      { return !j.has("token ids") }
 func (j jobChoice) byInit() bool     { return j.is("made by", "init") }
 func (j jobChoice) continues() bool  { return j.is("start", "adapter") }
 func (j jobChoice) newAdapter() bool { return j.has("train.lora.rank") }
@@ -97,6 +98,7 @@ var jobTable = pairwise.Table{
 		valueWhen("dialogue", func(j jobChoice) bool {
 			return j.is("kind", "grpo") && j.is("start", "local") && j.is("family", "llama")
 		})),
+	drawn("token ids", "- true", with("kind", "chats", "dpo"), with("start", "local", "hub"), with("images", ""), with("prompts", "")),
 	drawn("later rows", "examples prompts"),
 	drawn("changed input", "system image", valueWhen("image", jobChoice.images)),
 	drawn("disturbance", "- cache folder overwrite"),
@@ -119,21 +121,21 @@ var jobTable = pairwise.Table{
 		valueWhen("[lm_head]", func(j jobChoice) bool { // a pipeline cannot train token rows in the other table
 			return !j.lora() || j.is("tables", "tied") || !j.is("scaling.sharding.strategy", "pipeline")
 		})),
-	drawn("train.new_tokens", "- ["+hiddenToken+",<b>] "+manyTokens, when(jobChoice.stored), when(func(j jobChoice) bool {
+	drawn("train.new_tokens", "- ["+hiddenToken+",<b>] "+manyTokens, when(jobChoice.stored), when(jobChoice.texts), when(func(j jobChoice) bool {
 		return j.lora() || j.is("train.freeze", "", "[mlp]") // otherwise their rows are frozen
 	})),
 	drawn("train.init_stop_tokens", "- true", when(jobChoice.stored)),
 
-	drawn("data.validation", "- [valid.jsonl]"),
+	drawn("data.validation", "- [valid.jsonl]", valueWhen("", jobChoice.texts)),
 	drawn("data.holdout", "0.2", with("data.validation", "")),
 	drawn("data.holdout_by", "- prompt", with("data.validation", ""), when(jobChoice.supervised)),
 	drawn("data.seed", "- 7"),
 	drawn("data.cache_dir", "- .cache/other"),
-	drawn("data.chat_template", "- other.jinja"),
+	drawn("data.chat_template", "- other.jinja", when(jobChoice.texts)),
 	drawn("data.chat_rendering", "- whole", with("kind", "chats")),
 	drawn("data.template.chat", "- false", with("kind", "completions"), with("images", "")), // images need a chat
 	drawn("data.assistant_prefill", "- continue close", with("kind", "grpo"), with("prompts", "")),
-	drawn("data.system", "- Answer.", with("prompts", "", "instruction")),
+	drawn("data.system", "- Answer.", with("prompts", "", "instruction"), when(jobChoice.texts)),
 	drawn("data.loss", "- all", when(jobChoice.supervised)),
 	drawn("data.bad_rows", "- skip"),
 	drawn("data.allow", "- [leaked_rows] [all]"),

@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -42,15 +45,39 @@ func (r *tinyJob) writeInputs() {
 			validation.WriteString(r.row(n, prompt, w))
 		}
 	}
-	if r.has("data.bad_rows") {
-		rows.WriteString("{\n")
-	}
 	r.write("rows.jsonl", rows.String())
 	r.write("valid.jsonl", validation.String())
+	if r.has("token ids") {
+		r.write("valid-texts.jsonl", validation.String())
+		r.tokenize("rows.jsonl")
+		r.tokenize("valid.jsonl")
+	}
+	if r.has("data.bad_rows") {
+		r.write("rows.jsonl", r.read("rows.jsonl")+"{\n")
+	}
 	r.write("other.jinja", strings.Replace(hubmodel.ToolTemplate(), "{% for m in messages %}", "the {% for m in messages %}", 1))
 	r.write("shop.py", twinEnvironment)
 	r.write("game.py", twinEpisode)
 	r.write("advantages.py", drawnAdvantages)
+}
+
+// tokenize replaces the rows of a file with their token ids.
+func (r *tinyJob) tokenize(name string) {
+	tok, err := tokenizer.Load(r.base + "/tokenizer.json")
+	mustSucceed(r.t, err)
+	var rows strings.Builder
+	settings := data.Settings{Path: []string{r.dir + "/" + name}}
+	for q, err := range (data.QuestionReader{TrainedThinking: "mixed", Scored: true}).Read(r.t.Context(), settings, tok) {
+		mustSucceed(r.t, err)
+		reply := tok.Encode(nil, strings.TrimSuffix(q.Reply, "\n"))
+		labels := append(slices.Repeat([]int32{-100}, len(q.PromptIDs)), reply...)
+		row := map[string][]int32{"input_ids": slices.Concat(q.PromptIDs, reply), "labels": labels}
+		if r.dpo() {
+			row = map[string][]int32{"prompt_ids": q.PromptIDs, "chosen_ids": reply, "rejected_ids": append(tok.Encode(nil, "No: "), reply...)}
+		}
+		mustSucceed(r.t, json.NewEncoder(&rows).Encode(row))
+	}
+	r.write(name, rows.String())
 }
 
 func (r *tinyJob) row(n int, prompt string, w rowWriter) string {
@@ -124,6 +151,9 @@ func (r *tinyJob) writeScoredRows() {
 	}
 	r.write("scored.jsonl", string(content))
 	r.write("stage.jsonl", string(content)) // for the second stage to train on
+	if r.has("token ids") {                 // to which no system prompt can be added
+		content = []byte(r.read("valid-texts.jsonl"))
+	}
 	if r.is("changed input", "image") {
 		content = regexp.MustCompile(`"images":\[".*?"\]`).ReplaceAll(content, fmt.Appendf(nil, `"images":[%q]`, r.image(100)))
 		content = regexp.MustCompile(`"videos":\[\["\w+\.png"`).ReplaceAll(content, fmt.Appendf(nil, `"videos":[[%q`, r.image(101)))

@@ -33,7 +33,7 @@ func TestDrawnJobsAgree(t *testing.T) {
 	const gateJobs = 10
 	jobs := tinyJobs(t)
 	if !testtier.IsFull() && *tinyJobsFile == "" {
-		jobs = withNewValuesFirst(jobs, "kind", "prompts", "train.new_tokens")[:gateJobs]
+		jobs = withNewValuesFirst(jobs, "kind", "prompts", "train.new_tokens", "token ids")[:gateJobs]
 	}
 	t.Logf("%d jobs", len(jobs))
 	bases := newTwinBases(t)

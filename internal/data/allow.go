@@ -19,6 +19,7 @@ const (
 	AllowUnusedData        = "unused_data"
 	AllowTemplateMismatch  = "template_mismatch"
 	AllowTableFiles        = "table_files"
+	AllowOtherTokenizer    = "other_tokenizer"
 	AllowWrongUnit         = "wrong_unit"
 )
 

@@ -34,6 +34,7 @@ type heldOutRow struct {
 	Kind                             rowdecode.Kind
 	Prompt, Text, Chat, Observation  string
 	Implicit, GeneratedChat, Episode bool
+	Tokens                           *rowdecode.Tokens
 	Images                           [][sha256.Size]byte
 }
 
@@ -65,7 +66,7 @@ func (w *scanWriter) add(d *document) {
 	}
 	row := heldOutRow{
 		Position: d.Row.Position(), Kind: d.Kind, Prompt: d.Prompt, Text: d.Text, Chat: d.Chat.Encode(), Observation: d.Observation,
-		Implicit: d.Implicit, GeneratedChat: d.GeneratedChat, Episode: d.Episode,
+		Implicit: d.Implicit, GeneratedChat: d.GeneratedChat, Episode: d.Episode, Tokens: d.Tokens,
 	}
 	for _, image := range d.images {
 		row.Images = append(row.Images, image.Hash)
@@ -158,7 +159,7 @@ func (f *scanReader) eachRow(ctx context.Context, images *ImageTable, visit func
 func (r *heldOutRow) document(images *ImageTable) *document {
 	d := &document{Document: rowdecode.Document{
 		Row: r.Position.EmptyRow(), Kind: r.Kind, Prompt: r.Prompt, Text: r.Text, Chat: chat.DecodeConversation(r.Chat),
-		Observation: r.Observation, Implicit: r.Implicit, GeneratedChat: r.GeneratedChat, Episode: r.Episode,
+		Observation: r.Observation, Implicit: r.Implicit, GeneratedChat: r.GeneratedChat, Episode: r.Episode, Tokens: r.Tokens,
 	}}
 	for _, hash := range r.Images {
 		f := images.numberedByHash(hash)

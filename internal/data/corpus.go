@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/jinja"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
 // corpus streams the documents of a set of files, any number of times. Between
@@ -58,14 +59,14 @@ type corpus struct {
 	onBadRow func(rows.Row, error) bool
 }
 
-// newCorpus lists the files of s. templateDir holds the chat template, if any.
-func newCorpus(ctx context.Context, s Settings, templateDir string, log func(string, ...any)) (*corpus, error) {
-	return newTrainingCorpus(ctx, s, taskIndex{}, templateDir, log)
+// newCorpus lists the files of s. t may be nil, if the rows are not tokenized.
+func newCorpus(ctx context.Context, s Settings, t *tokenizer.Tokenizer, log func(string, ...any)) (*corpus, error) {
+	return newTrainingCorpus(ctx, s, taskIndex{}, t, log)
 }
 
 // newTrainingCorpus is newCorpus for a run with a task.
-func newTrainingCorpus(ctx context.Context, s Settings, task taskIndex, templateDir string, log func(string, ...any)) (*corpus, error) {
-	x, err := newDecoder(s, templateDir)
+func newTrainingCorpus(ctx context.Context, s Settings, task taskIndex, t *tokenizer.Tokenizer, log func(string, ...any)) (*corpus, error) {
+	x, err := newDecoder(s, t)
 	if err != nil {
 		return nil, err
 	}

@@ -49,6 +49,9 @@ func (d *document) rejectedSide() document {
 	return document{Document: *d.Rejected, file: d.file, images: d.rejectedImages}
 }
 
+// isExample reports whether d is trained whole, and not as text that may be cut anywhere.
+func (d *document) isExample() bool { return d.Kind != rowdecode.PlainText || d.Tokens != nil }
+
 // continuesPrefill reports whether the reply continues the last message of d's prompt.
 func (d *document) continuesPrefill() bool { return d.Prefill == rowdecode.ContinuePrefill }
 
@@ -90,6 +93,15 @@ func (d *document) hashRow(b []byte) []byte {
 			for _, f := range d.Chat.Variables {
 				add("variable", f.Name, f.JSON)
 			}
+		}
+	}
+	if t := d.Tokens; t != nil {
+		add("tokens")
+		for i, id := range t.IDs {
+			if !t.Trained[i] {
+				id |= noLoss
+			}
+			b = appendID(b, id, 4)
 		}
 	}
 	if d.Rejected != nil {

@@ -87,7 +87,7 @@ func (b *builder) encodeBatch(x *batch) error {
 		}
 		if d.Rejected != nil {
 			e.first, e.branch = int64(first), int64(branch)
-		} else if d.Kind != rowdecode.PlainText {
+		} else if d.isExample() {
 			e.first = int64(1 + slices.IndexFunc(ids[1:], func(id int32) bool { return id&noLoss == 0 }))
 		} else if b.corpus.examples {
 			e.branch = plainMark
@@ -121,6 +121,8 @@ func (b *builder) encode(x *batch, d *document) ([]int32, error) {
 		text, ended = cutAfterEnd(text, b.corpus.endToken)
 	}
 	switch {
+	case d.Tokens != nil:
+		return b.encodeTokens(x, d)
 	case d.Kind == rowdecode.Conversation:
 		c, _ := d.escapedChat(b.corpus.tokenizer)
 		ids, err := b.encodeChat(x, c, b.settingsOf(d).Loss == lossOnAll)

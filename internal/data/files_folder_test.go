@@ -58,7 +58,7 @@ func TestFolderSelection(t *testing.T) {
 			var l lines
 			s := Settings{Path: strings.Fields(c.path), Validation: strings.Fields(c.validation)}
 			docs, err := newTrainingCorpus(t.Context(), s,
-				indexTask(t.Context(), s, TaskRows{Path: strings.Fields(c.task)}, "", l.log), "", l.log)
+				indexTask(t.Context(), s, TaskRows{Path: strings.Fields(c.task)}, nil, l.log), nil, l.log)
 			must(t, err)
 			var got []string
 			for i, f := range docs.files {

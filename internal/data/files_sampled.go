@@ -186,7 +186,7 @@ func (c *corpus) estimateRows(ctx context.Context, files []file) (sampled, all f
 	alone := *c
 	alone.files = slices.Clone(files)
 	if c.settings.promptsOnly() { // the reader of prompts extends c's own decoders
-		if alone.decoder, err = newDecoder(x.configured, ""); err != nil {
+		if alone.decoder, err = newDecoder(x.configured, x.Tokenizer); err != nil {
 			return 0, 0, err
 		}
 		alone.settings.MaxBytes = x.settings.MaxBytes

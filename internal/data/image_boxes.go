@@ -119,7 +119,7 @@ func (a *boxAudit) addMessages(unit string, d *document, rules coordinateRules) 
 
 // add checks a row whose images are in t, before any conversion from unit. It reports whether coordinatesCorrection applies.
 func (a *boxAudit) add(t *ImageTable, unit string, cells chat.Columns, d *document, rules coordinateRules) (isCorrected bool) {
-	if d.images == nil || d.GeneratedChat {
+	if d.images == nil || d.GeneratedChat || d.Tokens != nil {
 		return false
 	}
 	found, onlyQwen := a.addMessages(unit, d, rules)

@@ -168,7 +168,7 @@ func introducesExample(before string) bool {
 // convertCoordinates rewrites an example, or both sides of a pair. A generated reply is in the model's unit already.
 func (p *pass) convertCoordinates(d *document) error {
 	unit := p.settings.Images.Coordinates
-	if unit == "" || d.images == nil || d.GeneratedChat {
+	if unit == "" || d.images == nil || d.GeneratedChat || d.Tokens != nil {
 		return nil
 	}
 	rules := p.coordinateRules(d)

@@ -24,7 +24,7 @@ func (s Settings) listImageRows(ctx context.Context) *corpus {
 	s.Holdout = holdOutAll
 	s.BadRows = skipBadRows
 	s.ChatTemplate = ""
-	x, err := newDecoder(s, "")
+	x, err := newDecoder(s, nil)
 	if err != nil {
 		return &corpus{}
 	}

@@ -64,6 +64,9 @@ func (p *pass) columnImages(column string) (sources []imageref.Source, err error
 
 // readImages finds the images and videos of a decoded example, and opens them.
 func (p *pass) readImages(d *document) error {
+	if d.Tokens != nil {
+		return p.readTokenImages(d)
+	}
 	mixed := p.findMixedColumn(d)
 	if err := p.placeRowVideos(d, mixed); err != nil {
 		return err

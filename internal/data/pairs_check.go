@@ -38,6 +38,9 @@ func (d *document) checkPrompt() (fault promptFault, certain bool) {
 	if d.Rejected == nil || d.HasNoAnswer() || d.Rejected.HasNoAnswer() {
 		return soundPrompt, false // the pair is dropped
 	}
+	if d.Tokens != nil { // both sides follow the ids of one column
+		return soundPrompt, false
+	}
 	prompt, chosen := d.PromptAndReply()
 	other, rejected := d.Rejected.PromptAndReply()
 	same := func(a, b chat.Message) bool {

@@ -117,6 +117,7 @@ type Stats struct {
 
 	PlainPrompts bool `json:"plain_prompts,omitempty"` // some prompts with answers are not chats
 	TextRows     int  `json:"text_rows,omitempty"`     // documents that are rows of plain text
+	TokenRows    int  `json:"token_rows,omitempty"`    // documents that are rows of token ids
 	Images       int  `json:"images,omitempty"`        // distinct ones
 	Videos       int  `json:"videos,omitempty"`        // likewise; each segment of a file counts
 	VideoFiles   int  `json:"video_files,omitempty"`   // those of Videos that are not lists of frames
@@ -187,11 +188,8 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if err = cmp.Or(s.CheckAnswers(), s.checkPrefill(), err); err != nil {
 		return nil, err
 	}
-	var templateDir, trained string
-	if t != nil {
-		templateDir = t.Dir()
-	}
-	docs, err := newTrainingCorpus(ctx, s, indexTask(ctx, s, task, templateDir, c.log), templateDir, c.log)
+	var trained string
+	docs, err := newTrainingCorpus(ctx, s, indexTask(ctx, s, task, t, c.log), t, c.log)
 	if err != nil {
 		return nil, err
 	}

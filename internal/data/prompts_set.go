@@ -105,7 +105,7 @@ func (c cache) openPromptIndex(ctx context.Context, s Settings, t *tokenizer.Tok
 	if err != nil {
 		return nil, err
 	}
-	decoder, err := newDecoder(s, t.Dir())
+	decoder, err := newDecoder(s, t)
 	if err != nil {
 		return nil, err
 	}

@@ -105,7 +105,7 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 		if yieldsBadRows {
 			s.BadRows = skipBadRows
 		}
-		c, err := newCorpus(ctx, s, t.Dir(), nil)
+		c, err := newCorpus(ctx, s, t, nil)
 		if err != nil {
 			yield(Prompt{}, err)
 			return
@@ -219,23 +219,36 @@ func (r QuestionReader) render(c *corpus, d *document, t *tokenizer.Tokenizer) (
 	q := Question{Where: d.Row.Where(), Row: d.Row.JSON(), Prompt: d.Prompt, Answer: d.Text}
 	switch d.Kind {
 	case rowdecode.PlainText:
+		if d.Tokens != nil {
+			return q, d.Row.Bad(errors.New(`the token ids have no prompt; set the prompt's "labels" to -100`))
+		}
 		return q, fmt.Errorf("%s has plain text, not prompts and answers; %s, or set data.template.prompt and data.template.completion", d.file.path, columns.Hint)
 	case rowdecode.PromptCompletion:
 		if d.Implicit { // the common start may include a part of the answer
 			return q, d.Row.Bad(errors.New(`a task needs the prompt of a plain preference pair in the column "prompt"`))
 		}
-		if d.GeneratedChat {
+		switch {
+		case d.Tokens != nil:
+			q.PromptIDs = slices.Clone(d.Tokens.IDs[:d.Tokens.Reply.Start])
+		case d.GeneratedChat:
 			q.PromptIDs = t.Encode(nil, q.Prompt)
+		default:
+			q.PromptIDs = t.EncodeDocument(nil, q.Prompt)
+		}
+		if d.GeneratedChat {
 			q.Chat = true
 			q.Reply = d.Text
 			q.Answer, q.HasReasoning = generatedAnswer(d.Text)
-			var err error
-			if q.PromptIDs, q.Images, err = c.images.expandPrompt(t, q.PromptIDs, d.images); err != nil {
-				return q, d.Row.Bad(err)
-			}
+		} else {
+			q.UserText = q.Prompt
+		}
+		if !d.GeneratedChat && d.Tokens == nil {
 			return q, nil
 		}
-		q.PromptIDs, q.UserText = t.EncodeDocument(nil, q.Prompt), q.Prompt
+		var err error
+		if q.PromptIDs, q.Images, err = c.images.expandPrompt(t, q.PromptIDs, d.images); err != nil {
+			return q, d.Row.Bad(err)
+		}
 		return q, nil
 	}
 	if d.images == nil && readRendered(c, d, t, &q) {

@@ -93,7 +93,7 @@ func (s Settings) firstRow(ctx context.Context, forLoss bool) (shape rowShape) {
 	s.Holdout = holdOutAll
 	s.BadRows = skipBadRows
 	s.ChatTemplate = ""
-	c, err := newCorpus(ctx, s, "", nil)
+	c, err := newCorpus(ctx, s, nil, nil)
 	if err != nil {
 		return shape
 	}

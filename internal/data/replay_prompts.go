@@ -118,7 +118,7 @@ func (r *replayReader) readPath(ctx context.Context, s Settings, path string, lo
 		Path: []string{path}, Format: FormatAuto, TextKey: "text", Template: rowdecode.Template{Chat: true}, ChatTemplate: s.ChatTemplate,
 		BadRows: s.BadRows, SequenceLength: s.SequenceLength, Tokenizer: TokenizerModel,
 	}
-	listed, err := newCorpus(ctx, own, r.tok.Dir(), nil) // selects the training split; QuestionReader would take the test split
+	listed, err := newCorpus(ctx, own, r.tok, nil) // selects the training split; QuestionReader would take the test split
 	if err != nil {
 		return err
 	}

@@ -38,6 +38,7 @@ type columnAudit struct {
 	empty       emptyColumns
 	unfinished  unfinishedCounts
 	coordinates boxAudit
+	tokenizer   tokenizerAudit
 	prompts     promptCounts   // of preference pairs
 	label       string         // the column that marked rows as wrong
 	ignored     map[string]int // rows by the description of a part
@@ -238,6 +239,7 @@ func (c *corpus) reportAudits() (wrong int) {
 		if a == nil {
 			continue
 		}
+		a.tokenizer.report(f.path, c)
 		a.empty.report(f.path, c.log)
 		replyColumn = cmp.Or(replyColumn, a.replyColumn)
 		coordinates.merge(a.coordinates)

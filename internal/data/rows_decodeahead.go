@@ -102,7 +102,7 @@ func (x *decoder) emptyBatch() *decodeBatch {
 		x.idleBatches = x.idleBatches[:n-1]
 		return b
 	}
-	own, _ := newDecoder(x.configured, "") // x was made from the same settings
+	own, _ := newDecoder(x.configured, x.Tokenizer) // x was made from the same settings
 	own.ChatTemplate = x.ChatTemplate
 	return &decodeBatch{decoder: own, done: make(chan struct{}, 1)}
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
 // decoder is the row decoder of a dataset, with the state that passes over its files keep.
@@ -25,13 +26,18 @@ type decoder struct {
 	idleBatches    []*decodeBatch
 }
 
-// newDecoder looks for the chat template in dir, which may be empty.
-func newDecoder(s Settings, dir string) (*decoder, error) {
+// newDecoder looks for the chat template in the folder of t, which may be nil.
+func newDecoder(s Settings, t *tokenizer.Tokenizer) (*decoder, error) {
+	var dir string
+	if t != nil {
+		dir = t.Dir()
+	}
 	loadTemplate := sync.OnceValues(func() (*chat.Template, error) { return chat.LoadFrom(s.ChatTemplate, dir) })
 	rowDecoder, err := rowdecode.New(s.rowOptions(), loadTemplate)
 	if err != nil {
 		return nil, err
 	}
+	rowDecoder.Tokenizer = t
 	x := &decoder{Decoder: rowDecoder, settings: s, configured: s, audits: map[string]*columnAudit{}}
 	x.settings.Rows = x.Options.Rows
 	x.settings.TextKey = x.Options.TextKey

@@ -25,6 +25,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		if preference := rowdecode.FindPreference(chat.AppendColumns(nil, row), nil); preference != nil {
 			err = preference
 		}
+		err = cmp.Or(rowdecode.FindTokenPair(row.Keys()), err)
 	}
 	if err != nil {
 		return nil, row.Bad(err)
@@ -69,7 +70,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 			return true
 		case isChat && audit.templated && column == "instructions" && p.Cells.Get(column).Raw == p.Cells.Get(chat.System).Raw:
 			return true
-		case best.Name == rowdecode.GeneratedRows:
+		case best.Name == rowdecode.GeneratedRows, best.Name == columns.TokenRows:
 			whole = slices.Contains(best.OptionalColumns(), column)
 		case best.IsTask(): // a column such as label says nothing about the answer
 			whole = whole || !slices.Contains([]columns.Role{columns.Unknown, columns.Content, columns.Media}, columns.RoleOf(column))
@@ -98,6 +99,7 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		if err != nil {
 			return err
 		}
+		audit.tokenizer.add(p.Tokenizer, d.Tokens)
 		if audit.templated && audit.inPython == "" {
 			audit.inPython = p.ColumnInPython(&d.Document)
 		}
@@ -188,6 +190,9 @@ func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) fu
 
 // observe sees every document of a pass, in order.
 func (p *pass) observe(d *document) {
+	if d.Tokens != nil {
+		return
+	}
 	// A completion that ends exactly with the token never got a second one.
 	if text, ended := cutAfterEnd(d.Text, p.corpus.endToken); ended && !d.more && (d.Kind == rowdecode.PlainText || text != d.Text) {
 		p.CorrectTokens(rowdecode.SingleEndToken)

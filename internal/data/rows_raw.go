@@ -19,7 +19,7 @@ func (s Settings) RawRows(ctx context.Context, columns ...string) iter.Seq[strin
 	s.Holdout = 0
 	s.Images.Column = anyImageColumn
 	return func(yield func(string) bool) {
-		c, err := newCorpus(ctx, s, "", nil)
+		c, err := newCorpus(ctx, s, nil, nil)
 		if err != nil {
 			return
 		}

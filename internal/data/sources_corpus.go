@@ -82,7 +82,7 @@ func (s *sourceReader) list(ctx context.Context, settings Settings, c *corpus, v
 	if settings.hasPairs() != c.settings.hasPairs() {
 		return nil, fmt.Errorf("%s: %w", s.key, errPreference)
 	}
-	if s.decoder, err = newDecoder(settings, ""); err != nil {
+	if s.decoder, err = newDecoder(settings, c.Tokenizer); err != nil {
 		return nil, err
 	}
 	s.decoder.ChatTemplate = c.ChatTemplate

@@ -119,7 +119,10 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	var previousKey uint64
 	var sampler chat.RequestSampler
 	err := c.each(ctx, func(d *document) error {
-		example := d.Kind != rowdecode.PlainText
+		if d.Tokens != nil && c.Tokenizer == nil {
+			return errTokensWithoutTokenizer
+		}
+		example := d.isExample()
 		if first == nil {
 			first, c.examples = d.file, example
 		} else if example != c.examples && c.sources == nil {
@@ -187,8 +190,11 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		if d.Kind == rowdecode.Conversation {
 			c.chats = true
 			c.summarizeReplies(d, held || excluded)
-		} else if d.Kind == rowdecode.PlainText && d.Row.JSON() != "" {
+		} else if !example && d.Row.JSON() != "" {
 			c.stats.TextRows++
+		}
+		if d.Tokens != nil {
+			c.stats.TokenRows++
 		}
 		c.chats = c.chats || d.GeneratedChat
 		c.stats.PlainPrompts = c.stats.PlainPrompts || d.Kind == rowdecode.PromptCompletion && !d.GeneratedChat && !d.file.validation

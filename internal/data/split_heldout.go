@@ -58,7 +58,7 @@ func (d *Data) eachHeldOut(ctx context.Context, s Settings, visit func(*corpus, 
 		return d.rereadHeldOut(ctx, s, visit)
 	}
 	defer f.Close()
-	x, err := newDecoder(s, d.Tokenizer.Dir())
+	x, err := newDecoder(s, d.Tokenizer)
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (d *Data) eachHeldOut(ctx context.Context, s Settings, visit func(*corpus, 
 
 // rereadHeldOut is eachHeldOut without a scan file, as in a read-only cache.
 func (d *Data) rereadHeldOut(ctx context.Context, s Settings, visit func(*corpus, *document) error) error {
-	c, err := newCorpus(ctx, s, d.Tokenizer.Dir(), nil)
+	c, err := newCorpus(ctx, s, d.Tokenizer, nil)
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
 // wordHash is a running FNV-1a hash of a text's words. White space only separates them.
@@ -213,7 +214,7 @@ func (x taskIndex) contents() (all []content) {
 const maxTaskRows = 200_000
 
 // indexTask reads the task's rows. It ignores errors, which loading the task reports.
-func indexTask(ctx context.Context, s Settings, task TaskRows, templateDir string, log func(string, ...any)) (x taskIndex) {
+func indexTask(ctx context.Context, s Settings, task TaskRows, t *tokenizer.Tokenizer, log func(string, ...any)) (x taskIndex) {
 	if len(task.Path) == 0 {
 		return taskIndex{heldOut: task.HeldOut}
 	}
@@ -230,7 +231,7 @@ func indexTask(ctx context.Context, s Settings, task TaskRows, templateDir strin
 	s.Rows = FormatAuto
 	s.Include = nil
 	s.BadRows = skipBadRows
-	c, err := newCorpus(ctx, asTask, templateDir, log)
+	c, err := newCorpus(ctx, asTask, t, log)
 	if err != nil {
 		return x
 	}
@@ -260,7 +261,7 @@ func indexTask(ctx context.Context, s Settings, task TaskRows, templateDir strin
 	if asTask.Template == s.Template && task.Prompt == "" {
 		return x
 	}
-	if c, err = newCorpus(ctx, s, templateDir, nil); err == nil {
+	if c, err = newCorpus(ctx, s, t, nil); err == nil {
 		_ = c.each(ctx, func(d *document) error { add(d); return nil })
 	}
 	return x

@@ -132,7 +132,7 @@ func TestLeakedTextFileInPieces(t *testing.T) {
 	long := strings.Repeat("some words\n", pieceBytes/8)
 	s := rowSettings(t, "a.txt", long)
 	s.Validation = rowSettings(t, "b.txt", strings.ReplaceAll(long, "\n", "\r\n")).Path
-	c, err := newCorpus(t.Context(), s, "", nil)
+	c, err := newCorpus(t.Context(), s, nil, nil)
 	must(t, err)
 	must(t, c.scan(t.Context(), digestOf{}))
 	if c.leaks.heldOut != 1 {

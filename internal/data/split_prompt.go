@@ -87,7 +87,7 @@ func (d *Data) CountPrompts(ctx context.Context) (rows, distinct int, err error)
 	if d.settings == nil || d.file.onlyText() {
 		return 0, 0, nil
 	}
-	c, err := newCorpus(ctx, *d.settings, d.Tokenizer.Dir(), nil)
+	c, err := newCorpus(ctx, *d.settings, d.Tokenizer, nil)
 	if err == nil {
 		c.images = d.Images
 		err = c.drawSamples(ctx)

@@ -15,12 +15,12 @@ type TrainedRows struct {
 // It needs o.Tokenizer, and does not tokenize supervised rows.
 func FindTrainedRows(ctx context.Context, s Settings, o Options, rows Settings) (found TrainedRows, _ error) {
 	t := o.Tokenizer
-	docs, err := newTrainingCorpus(ctx, s, indexTask(ctx, s, o.Task, t.Dir(), nil), t.Dir(), nil)
+	docs, err := newTrainingCorpus(ctx, s, indexTask(ctx, s, o.Task, t, nil), t, nil)
 	if err != nil {
 		return found, err
 	}
 	defer docs.images.closeDecoder()
-	evaluated := indexTask(ctx, rows, TaskRows{Path: rows.Path}, t.Dir(), nil)
+	evaluated := indexTask(ctx, rows, TaskRows{Path: rows.Path}, t, nil)
 	if evaluated.rows == nil {
 		return found, ctx.Err()
 	}

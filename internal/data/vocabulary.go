@@ -99,7 +99,7 @@ func Texts(ctx context.Context, s Settings) (iter.Seq2[string, error], error) {
 // TextsWithLog is Texts, and logs the detected formats, progress and skipped rows.
 func TextsWithLog(ctx context.Context, s Settings, log func(format string, args ...any)) (iter.Seq2[string, error], error) {
 	s.Holdout, s.Validation = 0, nil
-	c, err := newCorpus(ctx, s, "", log)
+	c, err := newCorpus(ctx, s, nil, log)
 	if err != nil {
 		return nil, err
 	}

@@ -165,6 +165,8 @@ func (c guesser) auditSettings() {
 	read := c.readBySettings()
 	switch layout := columns.LayoutNamed(s.Rows); {
 	case s.Template != rowdecode.Template{Chat: s.Template.Chat}:
+	case s.Rows == columns.TokenRows:
+		read = append(columns.TokenLayout.Columns(), columns.TokenLayout.Optional...)
 	case layout.Name != "":
 		_, n, _ := c.set.table.Layout(slices.DeleteFunc(slices.Concat(columns.Layouts, columns.PairLayouts), func(l columns.Layout) bool {
 			return l.Name != layout.Name

@@ -57,7 +57,7 @@ func (c guesser) choose(ctx context.Context) error {
 	case set.isMapped():
 		c.auditSettings()
 		return nil
-	case set.isGenerated():
+	case set.isGenerated(), columns.AreTokenized(keys):
 		return nil
 	case c.generates && columns.LayoutNamed(columns.XLAMRows).IsMarkedIn(keys):
 		return nil

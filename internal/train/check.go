@@ -49,7 +49,7 @@ func Check(ctx context.Context, w Work, env RankEnv, info device.Info, log func(
 	if err := r.checkData(ctx, log); err != nil {
 		return r, err
 	}
-	if err := r.prepareParts(env, m, log); err != nil {
+	if err := r.prepareParts(ctx, env, m, log); err != nil {
 		return r, err
 	}
 	if r.Plan, err = env.useSpareMemory(r.Plan, info, log); err != nil {
@@ -176,13 +176,13 @@ func (r *Run) checkData(ctx context.Context, log func(string, ...any)) error {
 }
 
 // prepareParts adds images and adapters to the plan, chooses the samples, and logs what will be trained.
-func (r *Run) prepareParts(env RankEnv, m openedModel, log func(string, ...any)) error {
+func (r *Run) prepareParts(ctx context.Context, env RankEnv, m openedModel, log func(string, ...any)) error {
 	w := r.Work
 	if err := r.planImages(env, log); err != nil {
 		return err
 	}
 	r.usage.checked = r.describeUse()
-	r.samples.choose(w, r.thinking, log)
+	r.samples.choose(ctx, w, r.thinking, log)
 	if !w.Resuming {
 		log("weights: %s", r.weightsOrigin())
 		m.resolved.logNewTokens(w.Train.NewTokens, r.Data, log)

@@ -90,7 +90,7 @@ func (s *sampleSet) checkPrompts(model string, p *fsdp.Plan) error {
 }
 
 // candidates yields the held-out prompts with their expected replies.
-func (s *sampleSet) candidates(w Work, thinking thinkingMode) iter.Seq[heldOutPrompt] {
+func (s *sampleSet) candidates(ctx context.Context, w Work, thinking thinkingMode) iter.Seq[heldOutPrompt] {
 	return func(yield func(heldOutPrompt) bool) {
 		tok := s.data.Tokenizer
 		set := s.data.HeldOut
@@ -105,6 +105,17 @@ func (s *sampleSet) candidates(w Work, thinking thinkingMode) iter.Seq[heldOutPr
 			if !yield(p) {
 				return
 			}
+		}
+		if s.data.Stats.TokenRows > 0 { // whose labels need not start at the reply
+			reader := data.QuestionReader{TrainedThinking: string(thinking.trained()), Scored: true}
+			for q, err := range reader.HeldOut(ctx, w.Data, s.data) {
+				sample := record.HeldOutSample{Prompt: decode.Text(tok, q.PromptIDs), Expected: q.Answer}
+				limit := samplelimit.ReplyTokens(s.Tokens, len(tok.Encode(nil, cmp.Or(q.Reply, q.Answer))))
+				if err != nil || !yield(heldOutPrompt{HeldOutSample: sample, ids: q.PromptIDs, maxTokens: limit}) {
+					break
+				}
+			}
+			return
 		}
 		for prompt, reply := range set.Exchanges() {
 			if n := thinking.openingTokens(tok, reply); len(prompt)+n < set.Length() {
@@ -122,8 +133,8 @@ func (s *sampleSet) candidates(w Work, thinking thinkingMode) iter.Seq[heldOutPr
 }
 
 // choose takes distinct held-out prompts whose expected answers differ, and warns if there are too few prompts.
-func (s *sampleSet) choose(w Work, thinking thinkingMode, log func(string, ...any)) {
-	s.heldOut = samplelimit.Choose(s.candidates(w, thinking), s.HeldOut, func(p heldOutPrompt) (string, string) {
+func (s *sampleSet) choose(ctx context.Context, w Work, thinking thinkingMode, log func(string, ...any)) {
+	s.heldOut = samplelimit.Choose(s.candidates(ctx, w, thinking), s.HeldOut, func(p heldOutPrompt) (string, string) {
 		return fmt.Sprint(p.task, p.ids), p.Expected
 	})
 	for i, p := range s.heldOut {

@@ -15,6 +15,9 @@ func (l Layout) OptionalColumns() []string {
 	if l.IsTask() {
 		return chat.OptionalColumns
 	}
+	if l.Name == columns.TokenRows {
+		return columns.TokenLayout.Optional
+	}
 	return columns.LayoutNamed(l.Name).Optional
 }
 

@@ -27,6 +27,7 @@ type Document struct {
 	Prompt string
 	Text   string // the plain text or the completion
 	Chat   chat.Conversation
+	Tokens *Tokens // nil unless the row has token ids
 
 	Missing     MissingAnswer
 	blankPrompt bool // see LacksPrompt
@@ -37,7 +38,7 @@ type Document struct {
 	EmptyPrompt bool // if implicit: the row has a column for the prompt
 
 	Untrained     bool // the row's layout is not for supervised training, so its prompt need not match that
-	GeneratedChat bool // a row of generate --input whose prompt has the chat template
+	GeneratedChat bool // a row of generate --input or of token ids, whose prompt has the chat template
 	UsesVariables bool // chat.Variables change the text
 
 	Prefill string // Options.Prefill, if the message before the answer is the assistant's too

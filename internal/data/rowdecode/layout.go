@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/jinja"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
 // Layout is one way to turn a row into a document.
@@ -30,6 +31,7 @@ type Decoder struct {
 	Columns         []string // all that may be used
 	Templates       Templates
 	ChatTemplate    func() (*chat.Template, error) // loads on first use
+	Tokenizer       *tokenizer.Tokenizer           // decodes rows of token ids; nil if only the layout matters
 	WholeRows       bool                           // the caller needs all columns of a row
 	Unanswered      bool                           // a row may lack its answer
 	TrainsOnPrompts bool                           // the rows become GRPO's prompts
@@ -39,6 +41,8 @@ type Decoder struct {
 	PromptColumn string       // of the current row, if it is a preference pair
 	nullAnswer   bool         // the current row has no value for its answer
 	ChatsSeen    int
+
+	templateStops []int32 // see withoutStop
 }
 
 // New returns a decoder that calls loadTemplate whenever it needs the chat template.
@@ -90,6 +94,9 @@ func New(s Options, loadTemplate func() (*chat.Template, error)) (*Decoder, erro
 	}
 	if s.Evaluation && s.detectsLayout() {
 		x.addTaskLayouts("answer")
+	}
+	if s.detectsLayout() || s.Rows == columns.TokenRows {
+		x.addLayout(Layout{columns.TokenRows, columns.TokenLayout.Columns(), x.decodeTokens})
 	}
 	return x, nil
 }
@@ -164,6 +171,9 @@ func (x *Decoder) Decode(d *Document, l Layout) error {
 	if err == nil && x.WholeRows {
 		d.Untrained = l.IsTask() || x.Options.PromptsOnly
 		err = x.addAnswer(d)
+	}
+	if d.Tokens != nil { // its labels say what is trained
+		return err
 	}
 	d.blankPrompt = err == nil && x.hasBlankPrompt(d)
 	return x.checkAnswer(d, err)

@@ -15,6 +15,9 @@ const plainChats = 16
 // Normalize adds data.system to a chat and adapts it to the template. A missing template is
 // reported later, once.
 func (x *Decoder) Normalize(d *Document) error {
+	if d.Tokens != nil { // recoverChat has adapted it
+		return nil
+	}
 	if x.Options.System != "" && !slices.ContainsFunc(d.Chat.Messages, func(m chat.Message) bool { return m.Role == chat.System }) {
 		d.Chat.Messages = slices.Insert(d.Chat.Messages, 0, chat.Message{Role: chat.System, Content: x.Options.System})
 	}

@@ -23,7 +23,7 @@ func (x *Decoder) pairLayouts() (all []Layout) {
 	for _, l := range columns.PairLayouts {
 		all = append(all, Layout{l.Name, l.Columns(), x.decodePreference})
 	}
-	return all
+	return append(all, x.tokenPairLayouts()...)
 }
 
 // pairPart is the prompt or an answer of a pair: messages, or else text.

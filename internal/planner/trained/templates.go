@@ -37,12 +37,13 @@ func readDatasets(ctx context.Context, cfg config.Config) (datasets []*dataset) 
 // turnStart is how a chat template begins a turn.
 var turnStart = lazyregexp.New(`^\s*(<\|\w+\|>)+(system|user)\b`)
 
-// isRendered reports whether the prompts have been through a chat template, as those that generate --input writes.
+// isRendered reports whether the prompts have been through a chat template, as token ids and the rows that generate --input writes have.
 func (d *dataset) isRendered() bool {
 	if d.table == nil || !d.choosesPrompt() {
 		return false
 	}
-	return columns.LayoutNamed(columns.GeneratedRows).IsMarkedIn(d.table.Keys()) ||
+	return d.settings.Rows == columns.TokenRows || columns.AreTokenized(d.table.Keys()) ||
+		columns.LayoutNamed(columns.GeneratedRows).IsMarkedIn(d.table.Keys()) ||
 		d.table.MostRowsHave(func(key, text string) bool { return key == "prompt" && turnStart.MatchString(text) })
 }
 

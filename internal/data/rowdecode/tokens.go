@@ -1,0 +1,187 @@
+package rowdecode
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/columns"
+)
+
+// untrainedLabel is PyTorch's ignore_index.
+const untrainedLabel = -100
+
+// Tokens is an example that its row has as token ids. These are trained as they are. The document's texts are
+// decoded from them, for samples, scores and the search for leaked rows.
+type Tokens struct {
+	IDs     []int32 // with one pad token for each image
+	Trained []bool
+	Reply   chat.Span // the last trained reply, in IDs; all of them for plain text
+	// ImageTokens is the number of pad tokens that the row had for each image.
+	ImageTokens []int
+}
+
+// IsTokenized reports whether the layout reads token ids.
+func (l Layout) IsTokenized() bool {
+	return l.Name == columns.TokenRows ||
+		slices.ContainsFunc(columns.TokenPairLayouts, func(pair columns.Layout) bool { return slices.Equal(pair.Columns(), l.Columns) })
+}
+
+func (x *Decoder) tokenPairLayouts() (all []Layout) {
+	for _, l := range columns.TokenPairLayouts {
+		all = append(all, Layout{l.Name, l.Columns(), func(d *Document) error { return x.decodeTokenPair(d, l) }})
+	}
+	return all
+}
+
+// FindTokenPair returns an error if the columns are those of a tokenized preference pair.
+func FindTokenPair(keys []string) error {
+	for _, l := range columns.TokenPairLayouts {
+		if slices.Contains(keys, l.Answer) && slices.Contains(keys, l.Rejected) {
+			return fmt.Errorf("columns %q and %q: %w", l.Answer, l.Rejected, chat.ErrPairs)
+		}
+	}
+	return nil
+}
+
+// integers reads a list, or a string with one as Python and NumPy print it. It returns nil for an empty cell.
+func (x *Decoder) integers(column string) (list []int32, _ error) {
+	cell := x.Cells.Get(column)
+	text := strings.TrimSpace(cell.String())
+	if text == "" {
+		return nil, nil
+	}
+	if !strings.HasPrefix(text, "[") || !strings.HasSuffix(text, "]") {
+		return nil, fmt.Errorf("column %q is %.40q, which is not a list of integers", column, text)
+	}
+	list = make([]int32, 0, strings.Count(text, ",")+1)
+	for item := range strings.FieldsFuncSeq(text[1:len(text)-1], func(r rune) bool { return r == ',' || r <= ' ' }) {
+		n, err := strconv.ParseInt(strings.TrimSuffix(item, ".0"), 10, 32)
+		if err != nil {
+			flag, isFlag := chat.Flag(gjson.Parse(strings.ToLower(item)))
+			if !isFlag || !strings.HasSuffix(column, "mask") && !strings.HasSuffix(column, "masks") || flag != 0 && flag != 1 {
+				return nil, fmt.Errorf("column %q has %.40q at index %d; write a flat list of integers, in full", column, item, len(list))
+			}
+			n = int64(flag)
+		}
+		list = append(list, int32(n))
+	}
+	return list, nil
+}
+
+// tokenIDs reads a column of ids.
+func (x *Decoder) tokenIDs(column string) ([]int32, error) {
+	ids, err := x.integers(column)
+	if err == nil && len(ids) == 0 {
+		err = fmt.Errorf("column %q has no token ids", column)
+	}
+	for i, id := range ids {
+		if x.Tokenizer != nil && (id < 0 || int(id) >= x.Tokenizer.VocabSize()) {
+			return nil, fmt.Errorf("column %q has the id %d at index %d, outside the vocabulary of %d tokens; "+
+				"tokenize with this model's tokenizer, and name added tokens in train.new_tokens", column, id, i, x.Tokenizer.VocabSize())
+		}
+	}
+	return ids, err
+}
+
+// perToken reads an optional column that has a value for each of n tokens.
+func (x *Decoder) perToken(column string, n int) ([]int32, error) {
+	values, err := x.integers(column)
+	if values != nil && len(values) != n {
+		return nil, fmt.Errorf(`column %q has %d values, but "input_ids" has %d; give one for each token`, column, len(values), n)
+	}
+	return values, err
+}
+
+// decodeTokens reads input_ids with their labels and masks, and removes padding.
+func (x *Decoder) decodeTokens(d *Document) error {
+	ids, err := x.tokenIDs("input_ids")
+	if err != nil {
+		return err
+	}
+	trained, err := x.trainedTokens(ids)
+	attended, maskErr := x.perToken("attention_mask", len(ids))
+	if err := cmp.Or(err, maskErr, x.checkOneExample(attended, len(ids))); err != nil {
+		return err
+	}
+	var t Tokens
+	for i, id := range ids {
+		if attended == nil || attended[i] != 0 {
+			t.IDs = append(t.IDs, id)
+			t.Trained = append(t.Trained, trained[i])
+		} else if trained[i] && !chat.IsEmpty(x.Cells.Get("labels")) {
+			return fmt.Errorf(`column "labels" trains the padding at index %d; set the label to %d where "attention_mask" is 0`, i, untrainedLabel)
+		}
+	}
+	if t.IDs == nil {
+		return errors.New(`column "attention_mask" is 0 for every token`)
+	}
+	return x.setTokens(d, t)
+}
+
+// trainedTokens applies the labels and the masks of the current row. Without any, all tokens are trained.
+func (x *Decoder) trainedTokens(ids []int32) ([]bool, error) {
+	trained := slices.Repeat([]bool{true}, len(ids))
+	labels, err := x.perToken("labels", len(ids))
+	if err != nil {
+		return nil, err
+	}
+	for i, label := range labels {
+		if trained[i] = label != untrainedLabel; trained[i] && label != ids[i] {
+			return nil, fmt.Errorf(`column "labels" has %d at index %d, where "input_ids" has %d; `+
+				"a label is its token's own id, not shifted, or %d", label, i, ids[i], untrainedLabel)
+		}
+	}
+	for _, column := range columns.TokenMasks {
+		mask, err := x.perToken(column, len(ids))
+		if err != nil {
+			return nil, err
+		}
+		for i, value := range mask {
+			trained[i] = trained[i] && value != 0
+		}
+	}
+	return trained, nil
+}
+
+// checkOneExample rejects a packed row, whose examples would attend to each other here.
+func (x *Decoder) checkOneExample(attended []int32, n int) error {
+	const fix = "packs several examples into the row; write one example per row, since gofsdp packs them"
+	lengths, err := x.integers("seq_lengths")
+	if len(lengths) > 1 {
+		return errors.New(`column "seq_lengths" ` + fix)
+	}
+	if slices.ContainsFunc(attended, func(value int32) bool { return value > 1 }) {
+		return errors.New(`column "attention_mask" ` + fix)
+	}
+	positions, positionErr := x.perToken("position_ids", n)
+	for i := 1; i < len(positions); i++ {
+		if positions[i] <= positions[i-1] && (attended == nil || attended[i]*attended[i-1] != 0) {
+			return errors.New(`column "position_ids" ` + fix)
+		}
+	}
+	return cmp.Or(err, positionErr)
+}
+
+func (x *Decoder) decodeTokenPair(d *Document, l columns.Layout) error {
+	prompt, err := x.tokenIDs(l.Prompt)
+	if err != nil {
+		return err
+	}
+	side := func(d *Document, column string) error {
+		answer, err := x.tokenIDs(column)
+		if err != nil {
+			return err
+		}
+		trained := append(make([]bool, len(prompt)), slices.Repeat([]bool{true}, len(answer))...)
+		return x.setTokens(d, Tokens{IDs: slices.Concat(prompt, answer), Trained: trained})
+	}
+	d.Rejected = &Document{Row: d.Row}
+	return cmp.Or(side(d, l.Answer), side(d.Rejected, l.Rejected))
+}

@@ -1,0 +1,160 @@
+package rowdecode
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+)
+
+// setTokens makes d the example of t, and decodes its texts. It is a chat if the template would render that to the
+// same prompt, plain text if it has no prompt, and otherwise a prompt that is used as it is.
+func (x *Decoder) setTokens(d *Document, t Tokens) error {
+	d.Tokens, d.Kind = &t, PromptCompletion
+	if x.Tokenizer == nil { // the caller only examines the layout
+		d.Prompt, d.Text = "ids", fmt.Sprint(t.IDs)
+		return nil
+	}
+	if err := x.collapseImages(&t); err != nil {
+		return err
+	}
+	template, _ := x.ChatTemplate() // a base model has none
+	t.Reply = x.findReply(t, template)
+	d.Prompt = string(x.Tokenizer.Decode(nil, t.IDs[:t.Reply.Start]))
+	d.Text = string(x.Tokenizer.Decode(nil, x.withoutStop(t.IDs[t.Reply.Start:t.Reply.End], template)))
+	switch {
+	case t.Reply.Start == 0:
+		d.Kind = PlainText
+	case template != nil && AssistantTurn(d.Prompt, template) >= 0:
+		d.GeneratedChat = true
+		if t.ImageTokens == nil {
+			x.recoverChat(d, template)
+		}
+	}
+	if x.Options.System != "" {
+		d.Chat.Ignored = []string{"data.system, because token ids are used as they are"}
+	}
+	return nil
+}
+
+// collapseImages leaves one pad token of each image, as a rendered chat has.
+func (x *Decoder) collapseImages(t *Tokens) error {
+	if id, ok := x.Tokenizer.ID(chat.VideoPad); ok && slices.Contains(t.IDs, id) {
+		return errors.New("the token ids have a video; write the row as messages with a video part")
+	}
+	pad, ok := x.Tokenizer.ID(chat.ImagePad)
+	if !ok {
+		return nil
+	}
+	n := 0
+	for i, id := range t.IDs {
+		switch {
+		case id != pad:
+		case t.Trained[i]:
+			return fmt.Errorf(`the row trains the token %s at index %d; set its label to %d`, chat.ImagePad, i, untrainedLabel)
+		case n > 0 && t.IDs[n-1] == pad:
+			t.ImageTokens[len(t.ImageTokens)-1]++
+			continue
+		default:
+			t.ImageTokens = append(t.ImageTokens, 1)
+		}
+		t.IDs[n], t.Trained[n] = id, t.Trained[i]
+		n++
+	}
+	t.IDs, t.Trained = t.IDs[:n], t.Trained[:n]
+	return nil
+}
+
+// findReply returns the last run of trained tokens. If that has a header of the assistant, the reply starts after the last one.
+func (x *Decoder) findReply(t Tokens, template *chat.Template) chat.Span {
+	whole := len(t.IDs)
+	end := whole
+	for end > 0 && !t.Trained[end-1] {
+		end--
+	}
+	if end == 0 {
+		return chat.Span{Start: whole, End: whole}
+	}
+	start := end
+	for start > 0 && t.Trained[start-1] {
+		start--
+	}
+	if template != nil {
+		text := string(x.Tokenizer.Decode(nil, t.IDs[:end]))
+		afterHeader, offset := AssistantTurn(text, template), 0
+		for i := 0; i < end && offset < afterHeader; i++ {
+			offset += len(x.Tokenizer.TokenBytes(t.IDs[i]))
+			start = max(start, i+1)
+		}
+	}
+	switch {
+	case start > 1:
+		return chat.Span{Start: start, End: end}
+	case x.Unanswered: // all of it is the prompt
+		return chat.Span{Start: whole, End: whole}
+	}
+	return chat.Span{End: end} // a first token is never a target, so one alone is no prompt
+}
+
+// withoutStop removes the tokens that end a reply, and the white space after them.
+func (x *Decoder) withoutStop(ids []int32, template *chat.Template) []int32 {
+	if x.templateStops == nil && template != nil {
+		x.templateStops = template.StopTokens(x.Tokenizer)
+	}
+	end := len(ids)
+	for i, id := range slices.Backward(ids) {
+		isLastSpecial := end == len(ids) && i > 0 && x.Tokenizer.Special(id) && strings.Contains(string(x.Tokenizer.TokenBytes(id)), "endoftext")
+		if isLastSpecial || x.Tokenizer.IsStop(id) || slices.Contains(x.templateStops, id) {
+			end = i
+		} else if len(bytes.TrimSpace(x.Tokenizer.TokenBytes(id))) > 0 {
+			break
+		}
+	}
+	return ids[:end]
+}
+
+// recoverChat makes d a chat if its text is in ChatML, as Qwen's and SmolLM's are, and the template gives that chat the same prompt.
+// The result then records the system prompt and the thinking mode, and a server can be sent messages.
+func (x *Decoder) recoverChat(d *Document, template *chat.Template) {
+	var messages []chat.Message
+	for _, turn := range strings.Split(d.Prompt+d.Text, "<|im_start|>")[1:] {
+		messages = append(messages, parseTurn(turn))
+	}
+	if len(messages) < 2 || messages[len(messages)-1].Role != chat.Assistant || d.Text == "" {
+		return
+	}
+	candidates := [][]chat.Message{messages}
+	if messages[0].Role == chat.System { // it may be the template's default
+		candidates = [][]chat.Message{messages[1:], messages}
+	}
+	for _, messages := range candidates {
+		c := chat.Conversation{Messages: slices.Clone(messages), KeepToolText: true}
+		if template.Normalize(&c) != nil {
+			continue
+		}
+		template.MatchThinking(&c)
+		q, err := template.Question(c, chat.Style{Trained: chat.ThinkingMixed, Scored: true, Many: true})
+		if prompt := q.Prompt + q.Preamble; err == nil && len(prompt) >= len(d.Prompt) && strings.HasPrefix(d.Prompt+d.Text, prompt) {
+			*d = Document{Row: d.Row, Kind: Conversation, Chat: c, Tokens: d.Tokens, Rejected: d.Rejected}
+			return
+		}
+	}
+}
+
+// parseTurn reads a ChatML turn without its first token.
+func parseTurn(turn string) (m chat.Message) {
+	m.Role, m.Content, _ = strings.Cut(strings.TrimSuffix(turn, "<|im_end|>\n"), "\n")
+	block, answer, hasBlock := strings.Cut(m.Content, "</think>")
+	if block, opens := strings.CutPrefix(block, "<think>"); m.Role == chat.Assistant && hasBlock && opens {
+		m.Content = strings.TrimLeft(answer, "\n")
+		if block = strings.Trim(block, "\n"); block != "" {
+			reasoning, _ := json.Marshal(block) // a string cannot fail
+			m.Extra = []chat.Field{{Name: "reasoning_content", JSON: string(reasoning)}}
+		}
+	}
+	return m
+}
