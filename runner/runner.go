@@ -23,7 +23,7 @@ type Options struct {
 	// Placer starts the agents on a cluster. If nil, all nodes are on this machine.
 	Placer launcher.ClusterPlacer
 	// Ray describes the Ray job, if any, that this process runs in. It is only recorded.
-	Ray *record.Ray
+	Ray *RayJob
 	// AgentCommand starts a local process that calls Agent. The default is this
 	// executable with the argument "agent".
 	AgentCommand []string
@@ -33,7 +33,7 @@ type Options struct {
 	// that the run derives. Without it, the configuration is complete, except for the default rate of DPO and GRPO.
 	Binding *config.Binding
 	// Reporter also receives the steps and evaluations. Its error stops the run.
-	Reporter train.Reporter
+	Reporter Reporter
 
 	// Output receives, with train.inference, the replies to the rows in their order, or the
 	// evaluation's report. If it is nil, replies go only to the run directory, and the report to Stdout.
@@ -52,8 +52,17 @@ type Result struct {
 	// exist only on the launcher's machine.
 	SharedStorage bool
 	// Record is the content of run.json, or nil if Dir is empty.
-	Record *record.Run
+	Record *Record
 }
+
+// These name the internal types of Options and Result, for programs in other modules.
+type (
+	Record     = record.Run
+	RayJob     = record.Ray
+	Reporter   = train.Reporter
+	StepReport = record.StepReport
+	Evaluation = train.Evaluation
+)
 
 // Train runs cfg to its end. Canceling ctx stops after the current step, saves a
 // checkpoint and exports the model. An unfinished run of the same name is resumed.
