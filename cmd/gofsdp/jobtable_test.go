@@ -34,6 +34,8 @@ func (j jobChoice) dialogue() bool   { return j.is("prompts", "dialogue") }
 func (j jobChoice) hasEncoder() bool { return j.deltaNet() || strings.HasSuffix(j["family"], "_vl") }
 func (j jobChoice) deltaNet() bool   { return strings.HasPrefix(j["family"], "qwen3_5") }
 
+func (j jobChoice) hasInstruction() bool { return j.instructed() || j.has("data.instruction") }
+
 // computesRounded reports whether the job's engine has other values than its f32 export.
 func (j jobChoice) computesRounded() bool {
 	return j.has("train.precision") || j.is("train.lora.base", "int8")
@@ -136,6 +138,8 @@ var jobTable = pairwise.Table{
 	drawn("data.template.chat", "- false", with("kind", "completions"), with("images", "")), // images need a chat
 	drawn("data.assistant_prefill", "- continue close", with("kind", "grpo"), with("prompts", "")),
 	drawn("data.system", "- Answer.", with("prompts", "", "instruction"), when(jobChoice.texts)),
+	drawn("data.instruction", "- "+drawnInstruction, with("kind", "completions", "dpo", "grpo"), with("prompts", ""), with("images", ""),
+		when(jobChoice.texts)),
 	drawn("data.loss", "- all", when(jobChoice.supervised)),
 	drawn("data.bad_rows", "- skip"),
 	drawn("data.allow", "- [leaked_rows] [all]"),

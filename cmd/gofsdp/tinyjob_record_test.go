@@ -15,7 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 )
 
-const drawnInstruction = "Say more:"
+const drawnInstruction = "Continue:"
 
 // instructionKeys are the templates with which a file gives its rows drawnInstruction.
 func (r *tinyJob) instructionKeys() map[string]string {
@@ -71,7 +71,7 @@ func (r *tinyJob) compareChat(name, export string) {
 		r.t.Errorf("generate --chat gave %q, and the run %q to %q", reply, want, sample.Prompt)
 	}
 	// A tiny model's reply seldom depends on them.
-	for part, has := range map[string]bool{"the system prompt": r.has("data.system"), "the instruction": r.instructed()} {
+	for part, has := range map[string]bool{"the system prompt": r.has("data.system"), "the instruction": r.hasInstruction()} {
 		if strings.Contains(all, part) != has {
 			r.t.Errorf("the run has %s: %t, but generate --chat printed:\n%s", part, has, all)
 		}
@@ -118,7 +118,7 @@ func (r *tinyJob) trainOnLaterRows() {
 	cfg, run := r.loadRun("later")
 
 	prompt := run.HeldOutSamples[0].Prompt
-	if !strings.Contains(prompt, r.jobChoice["data.system"]) || strings.Contains(prompt, drawnInstruction) != r.instructed() {
+	if !strings.Contains(prompt, r.jobChoice["data.system"]) || (strings.Count(prompt, drawnInstruction) == 1) != r.hasInstruction() {
 		r.t.Errorf("the stage's prompt %q has not the system prompt and the instruction of the first", prompt)
 	}
 	if r.has("train.grpo.enable_thinking") && !strings.HasSuffix(prompt, "</think>\n\n") {

@@ -225,10 +225,10 @@ func (c *corpus) reportCoordinates(a boxAudit, total int) {
 		}
 	}
 	warn := func(f boxFault, fault, advice string) { report(c.log, f, fault, advice) }
-	// Converting from another unit than that of most rows destroys their coordinates.
+	// A unit that most rows do not fit makes their coordinates useless.
 	checkUnit := func(f boxFault, fault, advice string) {
 		log := c.log
-		if unit != "" && 2*f.rows > a.rows {
+		if 2*f.rows > a.rows {
 			log = c.gate(AllowWrongUnit)
 		}
 		report(log, f, fault, advice)
@@ -236,11 +236,8 @@ func (c *corpus) reportCoordinates(a boxAudit, total int) {
 	warn(a.malformed, "a box has no area, so that no reply can match it,", "write its top left and bottom right corner, and not its width and height")
 	checkUnit(a.fractions, "all boxes and points are between 0 and 1",
 		"if those are fractions of the image's sides, convert them with "+set+boxes.Fractions)
-	logResized := c.log
-	if 2*a.resized.rows > a.rows { // the model never sees the original's size, so it could not learn these
-		logResized = c.gate(AllowWrongUnit)
-	}
-	report(logResized, a.resized, "this model's boxes and points are pixels of the resized image, and resizing moves them",
+	// The model never sees the original's size, so it could not learn these.
+	checkUnit(a.resized, "this model's boxes and points are pixels of the resized image, and resizing moves them",
 		"unless they are already for that size or are no coordinates, name their unit"+text.Remedies("for the original's pixels, "+set+boxes.Pixels, "for 0 to 1000, "+set+boxes.Thousandths))
 	switch {
 	case unit != "":

@@ -42,9 +42,9 @@ func TestBoxWarnings(t *testing.T) {
 			writeBeside(t, s, "x.png", string(hubmodel.PNG(c.width, c.height, 0)))
 			s.Images.MaxTokens = c.maxTokens
 			if _, err := Open(t.Context(), s, o); err != nil {
-				wantError(t, err, "resizing moves them", c.want, AllowWrongUnit)
-			} else if strings.HasPrefix(name, "shrunk") && c.want != "" {
-				t.Error("moved boxes are trained")
+				wantError(t, err, map[bool]string{false: "resizing moves them", true: "between 0 and 1"}[name == "fractions"], c.want, AllowWrongUnit)
+			} else if strings.HasPrefix(name, "shrunk") && c.want != "" || name == "fractions" {
+				t.Error("boxes in another unit are trained")
 			}
 			s.Allow = []string{AllowWrongUnit}
 			_, lines := openLogged(t, s, o)

@@ -66,6 +66,7 @@ func TestWrongCoordinateUnitStopsRun(t *testing.T) {
 		s.Allow = nil
 		_, err := Open(t.Context(), s, o)
 		wantError(t, err, "add wrong_unit to data.allow")
+		wantError(t, questionsError(t, s, o), "add wrong_unit to data.allow")
 		s.Allow = []string{AllowWrongUnit}
 		if _, log := openLogged(t, s, o); !strings.Contains(log, "in 1 of 1 row, such as") {
 			t.Errorf("%s has no warning:\n%s", box, log)

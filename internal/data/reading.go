@@ -71,7 +71,7 @@ func (s Settings) adapt(ctx context.Context, forLoss bool) (r Reading, fits bool
 		}
 	}
 	if first.plainText {
-		s.System, s.Template.Chat = "", false
+		s.System, s.Instruction, s.Template.Chat = "", "", false
 	}
 	r.Settings, r.Columns = s, first.columns
 	return r, fits
@@ -132,6 +132,9 @@ func (t TaskRows) Settings(ctx context.Context, s Settings) Settings {
 	}
 	own.TextAnswers = false
 	own.Template.Text = ""
+	if rowdecode.HasFixedText(t.Prompt) {
+		own.Instruction = ""
+	}
 	own.Template.Prompt = cmp.Or(t.Prompt, own.Template.Prompt)
 	own.Template.Completion = cmp.Or(t.Answer, own.Template.Completion)
 	if t.Answer != "" {

@@ -48,6 +48,8 @@ type columnAudit struct {
 	replyColumn string // an unread column that seems to have the reply which a chat ends without
 
 	untaggedVideos string // the first column with videos that a row was read without
+	segments       int    // rows with a result of segmentColumn
+	segmentColumn  string // the first of those
 }
 
 const (
@@ -97,7 +99,10 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 		d.flaws.unfinished = true
 	}
 	if column := segmentColumn(cells, a.read, d); column != "" {
-		a.count(fmt.Sprintf("column %.40q, "+marksSegment, column))
+		a.segments++
+		if a.segmentColumn == "" {
+			a.segmentColumn = strings.Clone(column)
+		}
 	}
 	var preference bool
 	for i := range cells {
@@ -293,7 +298,7 @@ func (c *corpus) reportAudits() (wrong int) {
 	parts := slices.Sorted(maps.Keys(ignored))
 	for _, part := range parts[:min(len(parts), maxWarnings)] {
 		log := c.log
-		if strings.HasSuffix(part, untaggedImages) || strings.HasSuffix(part, marksSegment) || strings.HasSuffix(part, chat.OtherWeights) {
+		if strings.HasSuffix(part, untaggedImages) || strings.HasSuffix(part, chat.OtherWeights) {
 			log = c.gateIfCommon(AllowUnusedData, ignored[part], total)
 		}
 		log("warning: ignored in %d of %s: %s; if it matters%s", ignored[part], of, part, c.remediesForIgnored(part))
@@ -307,9 +312,6 @@ func (c *corpus) reportAudits() (wrong int) {
 
 // remediesForIgnored ends the warning about a part of the rows that has no effect.
 func (c *corpus) remediesForIgnored(part string) string {
-	if strings.HasSuffix(part, marksSegment) {
-		return text.Remedies(segmentRemedies...)
-	}
 	remedies := []string{"change or filter the rows"}
 	if strings.HasPrefix(part, "column ") && strings.HasSuffix(part, `"`) { // no reason follows its name
 		remedies = append(remedies, "name it with gofsdp init --prompt-column")

@@ -49,6 +49,7 @@ func (s Settings) rowOptions() rowdecode.Options {
 	return rowdecode.Options{
 		Rows:             s.Rows,
 		TextKey:          s.TextKey,
+		Instruction:      s.Instruction,
 		System:           s.System,
 		Template:         s.Template,
 		ImageColumn:      s.Images.Column,

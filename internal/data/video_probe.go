@@ -49,8 +49,8 @@ func (c *corpus) probeVideos(f *file, only, imageColumn string) (_ string, cause
 	p := &pass{corpus: &corpus{decoder: c.decoder, log: orDiscard(nil), logged: map[string]bool{}}, decoder: c.decoder, input: in}
 	options, root := p.allColumns(), c.imageRoot(f)
 	options.IgnoresVectors = true
-	n, failures := 0, 0
-	var guessed error
+	n, failures, guesses := 0, 0, 0
+	var guessed videoColumnError
 	for row := range in.Rows(options) {
 		p.Cells = chat.AppendColumns(p.Cells[:0], row)
 		candidates := imageref.Candidates(p.Cells, only)
@@ -85,18 +85,24 @@ func (c *corpus) probeVideos(f *file, only, imageColumn string) (_ string, cause
 			err = row.Bad(fmt.Errorf("column %.40q: %w", column, err))
 			if isText := strings.Contains(v.Path, " "); isNamed || isID && !isText {
 				cause = cmp.Or[error](cause, videoColumnError{err, strings.Clone(column)})
-			} else if guessed == nil && !isText {
-				guessed = imageref.GuessedVideoError{Err: err}
+			} else if !isText && (guessed.error == nil || guessed.column == column) {
+				guessed, guesses = videoColumnError{cmp.Or(guessed.error, err), strings.Clone(column)}, guesses+1
 			}
 		}
 		if n++; n == probedImageRows || failures > maxProbeFailures {
 			break
 		}
 	}
-	return "", cmp.Or(cause, guessed)
+	switch {
+	case cause != nil || guessed.error == nil:
+		return "", cause
+	case 10*guesses < n || originName.MatchString(guessed.column): // a few of many kinds of files, or what the text came from
+		return "", imageref.GuessedVideoError{Err: guessed.error}
+	}
+	return "", imageref.GuessedVideoError{Err: guessed}
 }
 
-// videoColumnError says why the video is unreadable in a column whose name marks it as one of videos.
+// videoColumnError says why the video is unreadable in a column that its name or its values mark as one of videos.
 type videoColumnError struct {
 	error
 	column string
@@ -106,7 +112,8 @@ func (e videoColumnError) Unwrap() error { return e.error }
 
 var (
 	// clipID matches the words of a column such as video_id or clip_name.
-	clipID = lazyregexp.New(`^(video|vid|clip)( (id|uid|name))?$|^(gif|youtube) (id|name)$`)
+	clipID     = lazyregexp.New(`^(video|vid|clip)( (id|uid|name))?$|^(gif|youtube) (id|name)$`)
+	originName = lazyregexp.New(`(?i)source|origin`)
 	// pathName matches other columns whose values are tried as ids and folders.
 	pathName = lazyregexp.New(`(?i)(path|folder|dir|frames|file|name|id)$`)
 )
@@ -148,6 +155,9 @@ func (c *corpus) checkUnreadVideos() error {
 	const set = "--set data.videos.column="
 	for i := range c.files[:min(len(c.files), maxProbedRows)] {
 		f := &c.files[i]
+		if err := c.checkSegments(f); err != nil {
+			return err
+		}
 		column, cause := c.unreadVideoColumn(f)
 		if column == "" {
 			continue

@@ -1,23 +1,22 @@
 package data
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 )
-
-const marksSegment = "which seems to mark a segment of the video"
 
 // segmentTemplate makes a video part of a row's columns. With the filter tojson, the messages would stay text.
 const segmentTemplate = `{{ [{"role": "user", "content": [{"type": "video", "video": video, "video_start": start, "video_end": end}, ` +
 	`{"type": "text", "text": question}]}] | chat }}`
-
-var segmentRemedies = []string{
-	`give each video as an object, such as {"video": "a.mp4", "video_start": 1, "video_end": 2}`,
-	"set data.template.prompt to this, with your columns in place of video, start, end and question: " + segmentTemplate,
-}
 
 var (
 	timeName = lazyregexp.New(`^((video|clip|segment|time|frame) )?(start|begin|end|stop)( (time|frame|secs?|seconds?|s|ms))?$`)
@@ -26,12 +25,13 @@ var (
 )
 
 // segmentColumn returns an unread column that seems to give the times of a part of the row's video, or "".
-// Times that the answer names are its labels.
-func segmentColumn(cells chat.Columns, isRead func(column string) bool, d *document) string {
+// If the row's text has all such times, they are labels or part of the question.
+func segmentColumn(cells chat.Columns, isRead func(column string) bool, d *document) (column string) {
 	if d.Chat.Videos() == 0 {
 		return ""
 	}
 	const maxTimeBytes = 16
+	var times []float64
 	for _, c := range cells {
 		name, value := strings.Join(chat.NameWords(c.Name), " "), c.Value.String()
 		isTime := timeName.MatchString(name) && len(value) <= maxTimeBytes
@@ -39,19 +39,66 @@ func segmentColumn(cells chat.Columns, isRead func(column string) bool, d *docum
 		if !isTime && !isSpan || isRead(c.Name) {
 			continue
 		}
-		first := timeText.FindString(value)
-		isFirst := func(time string) bool { return withoutZeroDecimals(time) == withoutZeroDecimals(first) }
-		if first != "" && !slices.ContainsFunc(timeText.FindAllString(d.Answer(), -1), isFirst) {
-			return c.Name
+		for _, time := range timeText.FindAllString(value, -1) {
+			seconds, _ := parseTime(time)
+			if strings.HasSuffix(name, " ms") {
+				seconds /= 1000
+			}
+			times, column = append(times, seconds), cmp.Or(column, c.Name)
 		}
 	}
-	return ""
+	slices.Sort(times)
+	for text := range d.Texts {
+		if hasTimes(text, times) {
+			return ""
+		}
+	}
+	return column
 }
 
-// withoutZeroDecimals turns 2.0 into 2, and 2.50 into 2.5.
-func withoutZeroDecimals(time string) string {
-	if !strings.Contains(time, ".") {
-		return time
+// hasTimes reports whether a text has a number for each of the times, in any notation and perhaps rounded.
+func hasTimes(text string, times []float64) bool {
+	numbers := timeText.FindAllString(text, -1)
+	for _, time := range times {
+		i := slices.IndexFunc(numbers, func(number string) bool {
+			seconds, unit := parseTime(number)
+			return math.Abs(seconds-time) < unit
+		})
+		if i < 0 {
+			return false
+		}
+		numbers = slices.Delete(numbers, i, i+1)
 	}
-	return strings.TrimSuffix(strings.TrimRight(time, "0"), ".")
+	return true
+}
+
+// parseTime reads seconds, m:ss or h:mm:ss. unit is the value of the last digit.
+func parseTime(time string) (seconds, unit float64) {
+	for part := range strings.SplitSeq(time, ":") {
+		value, _ := strconv.ParseFloat(part, 64) // a date such as 1.2.2024 counts as 0
+		seconds = 60*seconds + value
+	}
+	_, decimals, _ := strings.Cut(time, ".")
+	return seconds, math.Pow10(-len(decimals))
+}
+
+// checkSegments rejects a file in which many rows were read with their whole video, although a column marks a part.
+// Like checkUnreadVideos, it also applies to eval.
+func (c *corpus) checkSegments(f *file) error {
+	a := c.audits[f.path]
+	if a == nil || a.segments == 0 {
+		return nil
+	}
+	problem := fmt.Sprintf("%s: column %.40q seems to mark a segment of the video in %d of %s, but the whole video is read",
+		f.name, a.segmentColumn, a.segments, text.Count(a.rows, "row"))
+	remedies := []string{
+		`to read the segment, give each video as an object, such as {"video": "a.mp4", "video_start": 1, "video_end": 2}`,
+		"set data.template.prompt to this, with your columns in place of video, start, end and question: " + segmentTemplate,
+	}
+	if c.settings.Allows(AllowUnusedData) || 10*a.segments < a.rows {
+		c.logOnce("", "warning: %s%s", problem, text.Remedies(remedies...))
+		return nil
+	}
+	allow := "if the clips are already cut, or the times are labels, add " + AllowUnusedData + " to data.allow"
+	return errors.New(problem + text.Remedies(append(remedies, allow)...))
 }

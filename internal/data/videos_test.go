@@ -123,7 +123,7 @@ func TestUnreadSegmentColumnsStopTheRun(t *testing.T) {
 		if stops {
 			_, err := Open(t.Context(), s, o)
 			wantError(t, err, segmentTemplate)
-			wantError(t, err, "add unused_data to data.allow")
+			wantError(t, questionsError(t, s, o), "add unused_data to data.allow")
 			s.Allow = []string{AllowUnusedData}
 		}
 		if _, log := openLogged(t, s, o); strings.Contains(log, segmentTemplate) != stops {
@@ -134,6 +134,8 @@ func TestUnreadSegmentColumnsStopTheRun(t *testing.T) {
 		`"start": 1.5`: true, `"end_time": "00:01:02"`: true, `"videoStart": 3`: true, `"timestamps": [1, 2.5]`: true,
 		`"start_ms": 900`: true, `"segment": {"start": 1, "end": 2}`: true, `"timestamp": 1699999999`: false,
 		`"start": 12.5`: false, `"start": "12.50"`: false, `"duration": 3`: false, `"ending": "He leaves."`: false, `"end": true`: false,
+		`"start": "0:12.5"`: false, `"start": 12.47`: false, `"start_ms": 12500`: false, `"start": 12.5, "end": 20`: true,
+		`"start": 12.5, "end": 12.5`: true,
 	} {
 		row := withColumns(turnsRow("<video>When?", "From 12.5 s."), `"videos": [["A.png", "B.png"]], `+columns)
 		check(imageSettings(t, o, "a.jsonl", row), want)
@@ -324,7 +326,9 @@ func TestRowsAreNotReadWithoutTheirVideos(t *testing.T) {
 
 func TestRowsWithUnreadableVideosStopTheRun(t *testing.T) {
 	o := videoOptions(t, "qwen2_vl")
-	for column, value := range map[string]string{"video_id": "v_0", "video": "a.mp4", "video_url": "https://example.invalid/a.mp4"} {
+	for column, value := range map[string]string{
+		"video_id": "v_0", "video": "a.mp4", "video_url": "https://example.invalid/a.mp4", "path": "a.mp4", "file_name": "a.webm",
+	} {
 		cell := fmt.Sprintf("%q: %q", column, value)
 		s := imageSettings(t, o, "a.jsonl", withColumns(turnsRow("q", "a"), cell))
 		_, err := Open(t.Context(), s, o)
@@ -427,4 +431,14 @@ func TestPyAVImagesAndVideosShareAColumn(t *testing.T) {
 			t.Errorf("%q: got %+v, and the log %q", keys, d.Stats, log)
 		}
 	}
+}
+
+// questionsError returns the error with which eval --task would refuse the rows.
+func questionsError(t *testing.T, s Settings, o Options) error {
+	for _, err := range (QuestionReader{Images: NewImageTable(s), Log: t.Logf, Scored: true}).Read(t.Context(), s, o.Tokenizer) {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 )
 
@@ -20,8 +20,8 @@ func (j Job) loadTrained(ctx context.Context) trained.Model {
 }
 
 // chatFormat returns the system prompt and the instruction of a chat without rows: those of the flags, or else of training.
-func (j Job) chatFormat(m trained.Model) (system string, instruction usage.Instruction, _ error) {
-	system, instruction = j.Rows.System, usage.InstructionOf(j.Rows.Template.Prompt)
+func (j Job) chatFormat(m trained.Model) (system string, instruction rowdecode.Instruction, _ error) {
+	system, instruction = j.Rows.System, rowdecode.ParseInstruction(j.Rows.Instruction)
 	var used []string
 	switch key := trained.SystemKey; {
 	case slices.Contains(j.Explicit, key):
@@ -30,7 +30,7 @@ func (j Job) chatFormat(m trained.Model) (system string, instruction usage.Instr
 	case m.System != "":
 		system, used = m.System, append(used, "the system prompt")
 	}
-	switch key := trained.PromptKey; {
+	switch key := trained.InstructionKey; {
 	case slices.Contains(j.Explicit, key):
 	case m.Lacks(key):
 		return "", instruction, exit.User(m.LackError(key, "--instruction "))

@@ -67,11 +67,7 @@ func (in Input) FollowTraining(ctx context.Context, model Model) error {
 		in.Rows.Allow = slices.Concat(in.Rows.Allow, slices.DeleteFunc(slices.Clone(data.TaskChecks), func(check string) bool {
 			return !m.Run.Data.Allows(check)
 		}))
-		var err error
-		if followed, err = in.followRun(ctx, *m.Run); err != nil {
-			return exit.User(err)
-		}
-		from = fmt.Sprintf("%q", m.ConfigFile)
+		followed, from = in.followRun(ctx, *m.Run), fmt.Sprintf("%q", m.ConfigFile)
 	} else if m.Recorded {
 		if err := in.checkPrompts(ctx); err != nil {
 			return exit.User(err)
@@ -97,8 +93,8 @@ func (in Input) checkPrompts(ctx context.Context) error {
 	if in.inherits(usage.Field{Key: trained.SystemKey}) && m.LacksSystem(ctx, *in.Rows) {
 		errs = append(errs, m.LackError(trained.SystemKey, "--set "+trained.SystemKey+"="))
 	}
-	if m.Lacks(trained.PromptKey) && in.inherits(usage.Field{Key: trained.PromptKey, Layout: true}) {
-		errs = append(errs, m.LackError(trained.PromptKey, "--set "+trained.PromptKey+"="))
+	if key := trained.InstructionKey; m.Lacks(key) && in.inherits(usage.Field{Key: key}) {
+		errs = append(errs, m.LackError(key, "--set "+key+"="))
 	}
 	if errs != nil && in.ForLoss {
 		probe := *in.Rows
@@ -209,6 +205,9 @@ func (in Input) inherits(f usage.Field) bool {
 	ownLayout := slices.ContainsFunc(usage.Fields(in.Rows), func(flag usage.Field) bool {
 		return flag.Layout && in.isExplicit(flag.Key) && !(flag.Key == completionKey && f.Key == trained.PromptKey)
 	})
+	if f.Key == trained.InstructionKey && in.isExplicit(trained.PromptKey) && trained.HasOwnWording(in.Rows.Template) {
+		return false
+	}
 	matters := in.ForLoss && !f.PromptOnly || !in.ForLoss && !f.LossOnly
 	return matters && !in.isExplicit(f.Key) && !(f.Layout && ownLayout) && (f.Key != "data.system" || in.mayChat())
 }
@@ -284,7 +283,7 @@ func (in Input) followRecord(ctx context.Context, record usage.Record) (followed
 	for _, f := range usage.Fields(in.Rows) {
 		switch {
 		case !slices.Contains(record.Settings, f.Key) || !in.inherits(f):
-		case f.Key == trained.SystemKey: // checkPrompts found that the rows need none
+		case f.Key == trained.SystemKey, f.Key == trained.InstructionKey: // checkPrompts found that the rows need none
 		case f.Key == longRowsKey: // by default, no example is cut
 		case f.Key == usage.CoordinatesKey && record.Coordinates != "":
 			inherit(&followed, f.Key, f.Value, record.Coordinates)
@@ -327,7 +326,7 @@ func (in Input) followScoring(followed *[]string, run usage.Scoring) {
 	inherit(followed, "train.task.aliases", &in.Task.Aliases, run.Aliases)
 }
 
-func (in Input) followRun(ctx context.Context, run config.Config) (followed []string, _ error) {
+func (in Input) followRun(ctx context.Context, run config.Config) (followed []string) {
 	task, rows := run.Train.Task, in.Rows
 	isTask := !in.ForLoss && sameFiles(task.Path, in.Args)
 	isRunData := in.areAmong(slices.Concat(run.Data.TrainingPaths(), run.Data.Validation))
@@ -337,13 +336,14 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 	if !isRunData && !isTask && run.Data.System == "" { // the system prompt that the run's rows shared
 		run.Data.System = in.Trained.System
 	}
+	// Each row of another file gets the instruction once, whatever its layout. The run's own files are read as it read them.
+	if !isRunData && !isTask || in.isExplicit(trained.InstructionKey) || in.isExplicit(trained.PromptKey) {
+		run.Data.Instruction, run.Data.Template = in.Trained.Instruction.String(), usage.WithoutInstruction(run.Data.Template)
+	}
 	if t := &run.Data.Template; in.isExplicit(completionKey) && t.Prompt != "" && t.Chosen == "" {
 		t.Completion = rows.Template.Completion // the rows need not have the run's answers
 	}
-	r, lacksInstruction := in.reading(ctx, run)
-	if lacksInstruction && !isTask && !isRunData { // the run has read its own files without it
-		return nil, trained.ErrLacksInstruction
-	}
+	r := in.reading(ctx, run)
 	if r.Source >= 0 {
 		followed = append(followed, fmt.Sprint("the settings of data.sources.", r.Source))
 	}
@@ -387,7 +387,7 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 		}
 		inherit(&followed, "train.task.think", &in.Task.Think, task.Think)
 	}
-	return followed, nil
+	return followed
 }
 
 // sharesImages reports whether the files are in the folder of the run's data, and their paths do not start
@@ -400,7 +400,7 @@ func (in Input) sharesImages(ctx context.Context, run data.Settings) bool {
 }
 
 // reading returns the run's way to read the files, and warns where that is not the way of training.
-func (in Input) reading(ctx context.Context, run config.Config) (_ data.Reading, lacksInstruction bool) {
+func (in Input) reading(ctx context.Context, run config.Config) data.Reading {
 	paths, format := in.Rows.Path, in.Rows.Format
 	r := run.Data.ReadingOf(ctx, paths, format, in.ForLoss)
 	if t := run.Train.Task; !in.ForLoss && t.Prompt+t.Answer != "" {
@@ -409,24 +409,23 @@ func (in Input) reading(ctx context.Context, run config.Config) (_ data.Reading,
 		isData := sameFiles(run.Data.Path, in.Args) && !sameFiles(t.Path, in.Args) && r.Columns != nil
 		if asTask := s.ReadingOf(ctx, paths, format, in.Task != nil); !isData && !asTask.Detected && asTask.Columns != nil {
 			asTask.Source = r.Source
-			return asTask, false
+			return asTask
 		}
 	}
 	hasTemplates := slices.ContainsFunc(usage.Of(run.Data).Settings, func(key string) bool {
 		return strings.HasPrefix(key, "data.template.")
 	})
-	// A prompt is also read without the columns of the answer's template, although that may have the instruction.
+	// A prompt is also read without the columns of the answer's template, which may have been that of whole chats.
 	lacksColumn := func(path string) bool {
 		column, _, _ := strings.Cut(path, ".")
 		return !slices.Contains(r.Columns, column)
 	}
-	if t := &r.Settings.Template; r.Columns != nil && t.Prompt == "" && !usage.InstructionIn(*t).IsZero() &&
+	if t := &r.Settings.Template; r.Columns != nil && t.Prompt == "" && !in.Trained.Instruction.IsZero() &&
 		slices.ContainsFunc(columns.PathsIn(t.Completion), lacksColumn) {
 		r.Detected, *t = true, rowdecode.Template{Chat: t.Chat}
 	}
-	if (r.Detected && hasTemplates || !hasTemplates && !in.Trained.Instruction.IsZero()) &&
-		in.inherits(usage.Field{Key: trained.PromptKey, Layout: true}) {
-		r.Settings, lacksInstruction = in.addInstruction(ctx, r.Settings)
+	if r.Detected && hasTemplates && in.Trained.Instruction.IsZero() && in.inherits(usage.Field{Key: trained.PromptKey, Layout: true}) {
+		in.Log("warning: the run's data.template does not apply to these rows, so they are read without it; to format them as in training, give it with --set")
 	}
 	for i := 1; i < len(in.Args) && i < len(paths) && len(run.Data.Sources) > 1; i++ {
 		source := func(i int) int { return run.Data.ReadingOf(ctx, paths[i:i+1], format, in.ForLoss).Source }
@@ -435,20 +434,7 @@ func (in Input) reading(ctx context.Context, run config.Config) (_ data.Reading,
 			break
 		}
 	}
-	return r, lacksInstruction
-}
-
-// addInstruction gives the instruction of training to rows that lack the columns of the run's templates.
-// lacks is set if no template can add it.
-func (in Input) addInstruction(ctx context.Context, s data.Settings) (_ data.Settings, lacks bool) {
-	s, lacks = in.Trained.WithInstruction(ctx, s, in.ForLoss)
-	switch {
-	case s.Template.Prompt+s.Template.Completion != "":
-		in.Log("note: the prompts get the instruction of training; to leave it out, --set %s=", trained.PromptKey)
-	case in.Trained.Instruction.IsZero():
-		in.Log("warning: the run's data.template does not apply to these rows, so they are read without it; to format them as in training, give it with --set")
-	}
-	return s, lacks
+	return r
 }
 
 // inherit gives a flag that was left out the run's value.

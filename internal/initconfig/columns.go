@@ -33,7 +33,7 @@ type columnChoice struct {
 type columnFinder struct {
 	*draft
 	columnChoice
-	addsInstruction bool // mapColumns adds the instruction of the model's training to the prompts
+	addsInstruction bool // the prompts inherit the instruction of the model's training
 }
 
 // findColumns needs the draft's Reader.
@@ -222,9 +222,8 @@ func (cf *columnFinder) sheetError(ctx context.Context, set *rowSet) error {
 // writeColumns puts the decisions about a dataset into the configuration and into r.
 func (cf *columnFinder) writeColumns(ctx context.Context, r *defaults.Reader, set *rowSet) error {
 	var m columns.Mapping
-	var hasInstruction bool
 	if set.names.ShapesText() {
-		m, hasInstruction = cf.mapColumns(set, columns.Use{Plain: !cf.makesChats(ctx, r), Rewards: cf.cfg.Train.Generates()})
+		m = cf.mapColumns(set, columns.Use{Plain: !cf.makesChats(ctx, r), Rewards: cf.cfg.Train.Generates()})
 	}
 	if m.Err != nil {
 		return exit.User(m.Err)
@@ -233,9 +232,7 @@ func (cf *columnFinder) writeColumns(ctx context.Context, r *defaults.Reader, se
 	prompt := "not trained on"
 	answerKey := "template.completion"
 	answer := "what the model learns to write"
-	if hasInstruction {
-		prompt = "not trained on; has the instruction of the model's training"
-	} else if set.names.Instruction != cf.options.Columns.Instruction {
+	if set.names.Instruction != cf.options.Columns.Instruction {
 		prompt = "the rows have no question; write the one that the model will be asked, or repeat init with --instruction"
 	}
 	if m.Rejected != "" {

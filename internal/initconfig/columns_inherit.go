@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
 )
@@ -20,13 +19,13 @@ func (cf *columnFinder) chooseRowKeys(ctx context.Context) error {
 	}
 	local, open := cf.localRows()
 	flags := cf.options.Columns
-	cf.addsInstruction = slices.Contains(open, trained.PromptKey) && !cf.earlier.Instruction.IsZero()
+	cf.addsInstruction = slices.Contains(open, trained.InstructionKey) && !cf.earlier.Instruction.IsZero()
 	if cf.cfg.Data.Template.Prompt == "" { // an empty value only turns off the inheritance
 		delete(cf.fixed, trained.PromptKey)
 	}
-	if flags.Instruction != "" || flags.Prompt != nil && !cf.earlier.Lacks(trained.PromptKey) { // mapColumns writes the prompt
-		open = slices.DeleteFunc(open, func(key string) bool { return key == trained.PromptKey })
-	}
+	open = slices.DeleteFunc(open, func(key string) bool { // mapColumns writes the prompt
+		return key == trained.PromptKey && (flags.Instruction != "" || flags.Prompt != nil) || key == trained.InstructionKey && flags.Instruction != ""
+	})
 	if flags.Answers != nil {
 		local.Data.Template.Completion = "{{ row }}" // stands in for the template that mapColumns writes
 	}
@@ -38,9 +37,6 @@ func (cf *columnFinder) chooseRowKeys(ctx context.Context) error {
 	}
 	local, open = cf.localRows() // rows that looked like documents may have prompts now
 	stage, err := cf.inherit(ctx, local, open)
-	if stage.LacksInstruction {
-		return exit.User(trained.ErrLacksInstruction)
-	}
 	cf.Notes = append(cf.Notes, stage.Notes...)
 	return err
 }
@@ -62,19 +58,17 @@ func (cf *columnFinder) pinRecipeRows(ctx context.Context) {
 	_, inheritsChats := stage.Values["data.template.completion"]
 	for _, key := range open {
 		if _, inherits := stage.Values[key]; inherits && !strings.HasPrefix(key, "data.template.") ||
-			(inherits || err != nil) && (key == trained.SystemKey || key == trained.PromptKey) ||
-			(inheritsChats || stage.LacksInstruction) && key == trained.PromptKey {
+			(inherits || err != nil) && (key == trained.SystemKey || key == trained.InstructionKey || key == trained.PromptKey) ||
+			inheritsChats && key == trained.PromptKey {
 			cf.explain(key, "keeps the recipe's job")
 		}
 	}
 }
 
-// mapColumns returns the templates of a dataset's named columns, and whether they have the instruction of the model's training.
-func (cf *columnFinder) mapColumns(set *rowSet, use columns.Use) (_ columns.Mapping, hasInstruction bool) {
-	if n := set.names; cf.addsInstruction && n.Prompt != nil && n.Instruction == "" && !cf.earlier.Instruction.IsIn(set.table) {
-		if m, ok := cf.earlier.MapWithInstruction(set.table, n, use); ok {
-			return m, true
-		}
+// mapColumns returns the templates of a dataset's named columns.
+func (cf *columnFinder) mapColumns(set *rowSet, use columns.Use) columns.Mapping {
+	if (cf.addsInstruction || cf.cfg.Data.Instruction != "") && set.names.Instruction == "" {
+		use.Plain = false // the instruction has any cue for the answer
 	}
-	return set.table.Map(set.names, use), false
+	return set.table.Map(set.names, use)
 }

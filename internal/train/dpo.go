@@ -101,17 +101,6 @@ const (
 
 var dpoMetrics = [...]string{chosenMetric, rejectedMetric, marginMetric, accuracyMetric, chosenLogProbMetric, rejectedLogProbMetric}
 
-// AddPairMetrics adds the metrics to m, if there are any, under TRL's names with a prefix. It returns m.
-func AddPairMetrics(r record.PairRewards, m record.Metrics, prefix string) record.Metrics {
-	if r.Pairs > 0 {
-		values := [len(dpoMetrics)]float64{r.Chosen, r.Rejected, r.Chosen - r.Rejected, r.Accuracy, r.ChosenLogProb, r.RejectedLogProb}
-		for i, v := range values {
-			m[prefix+dpoMetrics[i]] = v
-		}
-	}
-	return m
-}
-
 // dpoLoss is the preference.Loss that LossType names,
 // plus an optional supervised loss on the chosen answers. Its terms are pairs.
 type dpoLoss struct {

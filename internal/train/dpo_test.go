@@ -141,7 +141,7 @@ func TestDPORewardsMatchMetrics(t *testing.T) {
 	sum, err := openOn(t, pairWork(t), cpuDevice(t)).Train(t.Context(), &saw)
 	noError(t, err)
 	for _, s := range append(saw.steps, record.StepReport{Rewards: sum.HeldOut.Rewards, Metrics: sum.HeldOut.Metrics}) {
-		if want := AddPairMetrics(s.Rewards, record.Metrics{}, ""); len(want) != len(dpoMetrics) || !maps.Equal(s.Metrics, want) {
+		if want := addPairMetrics(s.Rewards, record.Metrics{}, ""); len(want) != len(dpoMetrics) || !maps.Equal(s.Metrics, want) {
 			t.Errorf("step %d has the metrics %v, but its Rewards are %v", s.Step, s.Metrics, want)
 		}
 	}
@@ -179,4 +179,15 @@ func TestDPOReferencePassStopsOnCancel(t *testing.T) {
 	if sum, err := r.Train(ctx, &seen{}); err != nil || !sum.Interrupted || r.Reference() != nil {
 		t.Errorf("got %+v, %v and the reference %v", sum, err, r.Reference())
 	}
+}
+
+// addPairMetrics adds the metrics to m, if there are any, under TRL's names with a prefix. It returns m.
+func addPairMetrics(r record.PairRewards, m record.Metrics, prefix string) record.Metrics {
+	if r.Pairs > 0 {
+		values := [len(dpoMetrics)]float64{r.Chosen, r.Rejected, r.Chosen - r.Rejected, r.Accuracy, r.ChosenLogProb, r.RejectedLogProb}
+		for i, v := range values {
+			m[prefix+dpoMetrics[i]] = v
+		}
+	}
+	return m
 }

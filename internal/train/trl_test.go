@@ -125,7 +125,7 @@ func checkAgainstTRL(t *testing.T, r *Run, want trlResult) {
 	}
 	var worst float64
 	for i, s := range saw.steps {
-		for name, got := range AddPairMetrics(s.Rewards, record.Metrics{"loss": s.Loss, "grad_norm": s.Norm}, "") {
+		for name, got := range addPairMetrics(s.Rewards, record.Metrics{"loss": s.Loss, "grad_norm": s.Norm}, "") {
 			theirs, tolerance := want.Steps[i][name], 1e-4
 			if i == 0 && name == "loss" {
 				tolerance = 1e-5

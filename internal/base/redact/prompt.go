@@ -10,7 +10,7 @@ import (
 // A prompt is given to the model again, by eval and by servers, so it keeps the URLs that have no credential.
 
 // promptKeys are the last parts of the config keys and JSON fields that hold text for or from a model.
-var promptKeys = strings.Fields(`system prompt prompts text completion chosen rejected each answer
+var promptKeys = strings.Fields(`system instruction prompt prompts text completion chosen rejected each answer
 	request tools variables expected got content reasoning_content arguments`)
 
 var (

@@ -3,25 +3,25 @@ package usage
 import (
 	"cmp"
 	"encoding/json"
-	"strconv"
+	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 )
 
-// Instruction is the fixed text that data.template.prompt puts around a row's input.
-type Instruction struct{ Before, After string }
+// probe stands for the input of a prompt.
+const probe = "GOFSDP-PROBE"
 
-// InstructionOf returns the fixed text of a prompt template. If the template does more than print
+// instructionOf returns the fixed text of a prompt template. If the template does more than print
 // one column, that is only the paragraphs before the first column.
-func InstructionOf(source string) Instruction {
-	const probe = "GOFSDP-PROBE"
+func instructionOf(source string) rowdecode.Instruction {
 	t, err := columns.Compile(source)
 	if err != nil || !t.ReadsVariable() {
-		return Instruction{}
+		return rowdecode.Instruction{}
 	}
 	cells := map[string]string{}
 	for _, name := range t.Names() {
@@ -33,77 +33,96 @@ func InstructionOf(source string) Instruction {
 	if isChat { // the texts before a column's messages start the first user message
 		var messages []struct{ Content string }
 		if json.Unmarshal([]byte(text), &messages) != nil || len(messages) != 1 || !strings.Contains(messages[0].Content, probe) {
-			return Instruction{}
+			return rowdecode.Instruction{}
 		}
 		text = messages[0].Content
 	}
 	before, after, found := strings.Cut(text, probe)
 	if err == nil && found && !isChat && !strings.Contains(after, probe) && !strings.Contains(source, "{%") {
-		return Instruction{before, after}
+		return rowdecode.Instruction{Before: before, After: after}
 	} else if !found {
 		before, _, _ = strings.Cut(source, "{")
 	}
 	if end := strings.LastIndex(before, "\n\n"); end >= 0 {
-		return Instruction{Before: before[:end+2]}
+		return rowdecode.Instruction{Before: before[:end+2]}
 	}
-	return Instruction{}
+	return rowdecode.Instruction{}
 }
 
 // InstructionIn returns the instruction of the prompt template. Without that, it is in the template of a whole chat.
-func InstructionIn(t rowdecode.Template) Instruction {
+func InstructionIn(t rowdecode.Template) rowdecode.Instruction {
 	if t.Prompt != "" {
-		return InstructionOf(t.Prompt)
+		i := instructionOf(t.Prompt)
+		if !i.IsZero() && !t.Chat && strings.HasPrefix(t.Completion+t.Chosen, " ") {
+			i.Separator = " "
+		}
+		return i
 	}
 	source := cmp.Or(t.Completion, t.Chosen)
 	if answer, err := columns.Compile(source); err != nil || !answer.UsesFilter(columns.ChatFilter) {
-		return Instruction{}
+		return rowdecode.Instruction{}
 	}
-	return InstructionOf(source)
+	return instructionOf(source)
 }
 
-// SharedInstruction returns the instruction that all sources of s have, if any.
-func SharedInstruction(s data.Settings) Instruction {
-	if len(s.Sources) == 0 {
-		return InstructionIn(s.Template)
-	}
-	first := InstructionIn(s.OfSource(0).Template)
+// SharedInstruction returns the instruction that all prompts of s get, from data.instruction or from the templates of all sources.
+func SharedInstruction(s data.Settings) rowdecode.Instruction {
+	inner := InstructionIn(s.Template)
 	for i := range s.Sources {
-		if InstructionIn(s.OfSource(i).Template) != first {
-			return Instruction{}
+		if own := InstructionIn(s.OfSource(i).Template); i == 0 {
+			inner = own
+		} else if own != inner {
+			inner = rowdecode.Instruction{}
+			break
 		}
 	}
-	return first
+	outer := rowdecode.ParseInstruction(s.Instruction)
+	both := rowdecode.Instruction{Separator: cmp.Or(inner.Separator, outer.Separator)}
+	both.Before, both.After, _ = strings.Cut(outer.Apply(inner.Before+probe+inner.After), probe)
+	return both
 }
 
-// IsZero reports whether the instruction has no words.
-func (i Instruction) IsZero() bool { return strings.TrimSpace(i.Before+i.After) == "" }
+var (
+	// firstLiteral matches a text at the start of the list in a template such as {{ ["Sort:", messages] | chat }}.
+	firstLiteral = lazyregexp.New(`^(\{\{\s*\[)\s*("(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*')\s*,\s*`)
+	oneColumn    = lazyregexp.New(`^\s*\{\{\s*(?:(\w+)(?:\s*\|\s*chat)?|\[\s*(\w+)\s*\]\s*\|\s*chat)\s*\}\}$`)
+)
 
-// Apply returns the prompt for an input. An input that already has a part of the instruction does not get it twice.
-func (i Instruction) Apply(input string) string {
-	trimmed := strings.TrimSpace(input)
-	if before := strings.TrimSpace(i.Before); before == "" || !strings.HasPrefix(trimmed, before) {
-		input = i.Before + input
+// WithoutInstruction returns the templates that, with data.instruction, give the prompts of t. They keep an instruction
+// that cannot be cut out. If they then only name the columns of a built-in layout, there are none, since a layout has more checks.
+func WithoutInstruction(t rowdecode.Template) rowdecode.Template {
+	i, rest := InstructionIn(t), t
+	if i.IsZero() {
+		return t
 	}
-	if after := strings.TrimSpace(i.After); after == "" || !strings.HasSuffix(trimmed, after) {
-		input += i.After
+	source := &rest.Prompt
+	if t.Prompt == "" {
+		source = &rest.Completion
 	}
-	return input
+	if text, ok := strings.CutPrefix(*source, i.Before); ok {
+		*source = strings.TrimSuffix(strings.TrimSuffix(text, i.After+"\n"), i.After)
+	} else {
+		*source = firstLiteral.ReplaceAllString(*source, "$1")
+	}
+	if !InstructionIn(rest).IsZero() {
+		return t
+	} else if OnlyNamesLayout(rest) {
+		return rowdecode.Template{Chat: t.Chat}
+	}
+	return rest
 }
 
-// Around returns the data.template.prompt that puts the instruction around the text of another.
-func (i Instruction) Around(template string) string {
-	literal := func(text string, isLast bool) string {
-		if strings.ContainsAny(text, "{\r\\") || isLast && strings.HasSuffix(text, "\n") {
-			return "{{ " + strconv.Quote(text) + " }}"
+// OnlyNamesLayout reports whether the templates only print the columns of a built-in layout.
+func OnlyNamesLayout(t rowdecode.Template) bool {
+	var names []string
+	for _, source := range []string{t.Prompt, t.Completion, t.Chosen, t.Rejected} {
+		if m := oneColumn.FindStringSubmatch(source); m != nil {
+			source = m[1] + m[2]
 		}
-		return text
+		names = append(names, source)
 	}
-	return literal(i.Before, false) + template + literal(i.After, true)
-}
-
-// IsIn reports whether most rows have the words of the instruction already.
-func (i Instruction) IsIn(t *columns.Table) bool {
-	before, after := strings.TrimSpace(i.Before), strings.TrimSpace(i.After)
-	hasWords := func(_, text string) bool { return strings.Contains(text, before) && strings.Contains(text, after) }
-	return !i.IsZero() && t.MostRowsHave(hasWords)
+	layouts := []string{
+		"prompt,completion,,", "prompt,,chosen,rejected", "prompt,,,", "messages,,,", ",messages,,", "conversations,,,", ",conversations,,",
+	}
+	return t.Text+t.Each == "" && slices.Contains(layouts, strings.Join(names, ","))
 }

@@ -127,6 +127,7 @@ func Fields(s *data.Settings) []Field {
 		{Key: "data.videos.column", Value: &s.Videos.Column},
 		{Key: CoordinatesKey, Value: &s.Images.Coordinates},
 		{Key: "data.system", Value: &s.System},
+		{Key: "data.instruction", Value: &s.Instruction},
 		{Key: PrefillKey, Value: &s.AssistantPrefill, Default: "error", PromptOnly: true},
 		{Key: "data.loss", Value: &s.Loss, Default: "completion", LossOnly: true},
 		{Key: "data.chat_rendering", Value: &s.ChatRendering, Default: "per_reply", LossOnly: true},

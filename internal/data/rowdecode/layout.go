@@ -36,6 +36,7 @@ type Decoder struct {
 	Unanswered      bool                           // a row may lack its answer
 	TrainsOnPrompts bool                           // the rows become GRPO's prompts
 	Corrections
+	instruction Instruction
 
 	Cells        chat.Columns // of the current row
 	PromptColumn string       // of the current row, if it is a preference pair
@@ -56,7 +57,7 @@ func New(s Options, loadTemplate func() (*chat.Template, error)) (*Decoder, erro
 	if s.Template.Chosen != "" {
 		s.Rows = PreferenceRows
 	}
-	x := &Decoder{Options: s, Templates: templates, ChatTemplate: loadTemplate}
+	x := &Decoder{Options: s, Templates: templates, ChatTemplate: loadTemplate, instruction: ParseInstruction(s.Instruction)}
 	if s.Template.IsSet() {
 		x.Layouts = []Layout{{"templated", nil, x.decodeTemplated}}
 		for _, t := range []*jinja.Template{templates.text, templates.Prompt, templates.completion, templates.Chosen, templates.rejected} {
@@ -176,7 +177,11 @@ func (x *Decoder) Decode(d *Document, l Layout) error {
 		return err
 	}
 	d.blankPrompt = err == nil && x.hasBlankPrompt(d)
-	return x.checkAnswer(d, err)
+	err = x.checkAnswer(d, err)
+	if err == nil && !x.instruction.IsZero() && l.Name != columns.GeneratedRows && l.Name != columns.TokenRows {
+		x.addInstruction(d)
+	}
+	return err
 }
 
 // DecodeText reads a row of plain text.

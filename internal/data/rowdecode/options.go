@@ -5,6 +5,7 @@ package rowdecode
 // Options are the settings that decide how a row is read. Those without a comment are the keys of data with that name.
 type Options struct {
 	Rows, TextKey, System string
+	Instruction           string
 	Template              Template
 	ImageColumn           string // data.images.column
 	VideoColumn           string // data.videos.column

@@ -99,7 +99,7 @@ func (b Base) adapterServing() string {
 func hasPromptFormat(settings map[string]string) bool {
 	for key, value := range settings {
 		hasInstruction := strings.HasSuffix(key, ".template.completion") && !usage.InstructionIn(rowdecode.Template{Completion: value}).IsZero()
-		if hasInstruction || strings.HasSuffix(key, ".template.prompt") && value != "" {
+		if hasInstruction || (key == "data.instruction" || strings.HasSuffix(key, ".template.prompt")) && value != "" {
 			return true
 		}
 	}

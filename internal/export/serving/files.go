@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/boxes"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/eval/specialtokens"
@@ -135,7 +136,11 @@ func promptFormats(cfg config.Config) (formats []string) {
 		if len(s.Sources) > 0 {
 			s = s.OfSource(i)
 		}
-		if format := s.Template.Prompt; format != "" && !slices.Contains(formats, format) {
+		format := s.Template.Prompt
+		if i := rowdecode.ParseInstruction(s.Instruction); !i.IsZero() {
+			format = i.Apply(cmp.Or(format, rowdecode.PromptMark))
+		}
+		if format != "" && !slices.Contains(formats, format) {
 			formats = append(formats, format)
 		}
 	}

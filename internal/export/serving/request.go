@@ -63,7 +63,7 @@ func (m Model) writeRequest(p *page) {
 	for _, format := range m.PromptFormats {
 		p.code("jinja", strconv.Quote(format))
 	}
-	if m.lacksText(request.Raw+strings.Join(m.PromptFormats, ""), "request", "system", "tools", "variables", "prompt") {
+	if m.lacksText(request.Raw+strings.Join(m.PromptFormats, ""), "request", "system", "tools", "variables", "prompt", "instruction") {
 		p.paragraph("This section has %s. Restore that text.", redactionNote)
 	}
 }

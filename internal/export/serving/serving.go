@@ -31,7 +31,7 @@ type Model struct {
 	// NeedsRounding is set if model/ is in f32, and a server's rounding to nearest would undo its training.
 	NeedsRounding bool
 
-	PromptFormats    []string // the distinct values of data.template.prompt
+	PromptFormats    []string // the distinct values of data.template.prompt, with data.instruction
 	SequenceLength   int
 	CompletionLength int // GRPO's limit, or 0
 	TrainedTokenizer bool

@@ -71,8 +71,6 @@ func (o Open) Choose(ctx context.Context, cfg, local config.Config, log func(str
 	if len(o.Inherits) > 0 {
 		if stage, err = trained.Load(ctx, cfg.Model, local.Model).Inherit(ctx, local, o.Inherits); err != nil {
 			return defaults.Choice{}, err
-		} else if stage.LacksInstruction {
-			return defaults.Choice{}, exit.User(trained.ErrLacksInstruction)
 		}
 	}
 	choice, err := o.chooseDefaults(ctx, cfg.With(stage.Values), local.With(stage.Values), stage.Values)

@@ -46,6 +46,7 @@ var lacking = map[string]string{
 	"data.images.max_tokens":                 "1024",
 	"data.images.min_tokens":                 "0",
 	"data.images.root":                       "",
+	"data.instruction":                       "",
 	"data.max_sequence_length":               "0",
 	"data.replay":                            "0",
 	"data.replay_prompts":                    "[]",

@@ -2,7 +2,6 @@ package trained
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 )
 
@@ -32,7 +32,7 @@ const (
 // stageKeys are the keys that a later stage can inherit. The thinking mode, stop tokens and
 // hidden tokens need none, because each export passes them on in its own files.
 var stageKeys = []string{
-	SystemKey, PromptKey, completionKey, chosenKey, rejectedKey, eachKey, chatKey, DropoutKey,
+	SystemKey, InstructionKey, PromptKey, completionKey, chosenKey, rejectedKey, eachKey, chatKey, DropoutKey,
 	maxTokensKey, minTokensKey, "data.videos.fps", "data.videos.max_frames", "data.videos.frame_tokens",
 }
 
@@ -47,20 +47,12 @@ func OpenKeys(cfg config.Config, given map[string]config.Source) []string {
 // Stage is what a run that starts from a model takes from its training.
 type Stage struct {
 	Values map[string]string // by key, in the syntax of --set
-	// LacksInstruction is set if the rows do not have the model's instruction, and Values could not give it to them.
-	// Such a stage stops with ErrLacksInstruction.
-	LacksInstruction bool
-	Notes            []string
+	Notes  []string
 }
-
-// ErrLacksInstruction rejects rows to which no template adds the model's instruction.
-var ErrLacksInstruction = errors.New("the model was trained with an instruction that these rows lack, and it cannot be added to their layout" +
-	text.Remedies("add it to the rows", "give it in "+PromptKey+", with the templates of their other columns",
-		"do without it: --set "+PromptKey+"=''"))
 
 // oldRecordNote explains Model.MayLackInstruction.
 const oldRecordNote = "the model was trained with a prompt template, which only its run directory has; " +
-	"if that had an instruction, give it in " + PromptKey + ", or in init with --instruction TEXT"
+	"if that had an instruction, give it in " + InstructionKey
 
 // Inherit returns the values of the open keys for a later stage, whose paths in cfg are local. With an empty
 // train.objective, the rows decide between examples and pairs. It fails if the stage needs a prompt of training that is not known.
@@ -69,7 +61,9 @@ func (m Model) Inherit(ctx context.Context, cfg config.Config, open []string) (s
 	if p := m.dropout(cfg); p > 0 && cfg.Train.Objective == "sft" {
 		s.Values[DropoutKey] = fmt.Sprint(p)
 	}
-	isPromptKey := func(key string) bool { return key == SystemKey || key == PromptKey || key == chatKey }
+	isPromptKey := func(key string) bool {
+		return key == SystemKey || key == InstructionKey || key == PromptKey || key == chatKey
+	}
 	if (m.Recorded || m.Run != nil) && slices.ContainsFunc(open, isPromptKey) {
 		if err := m.inheritPrompts(ctx, &s, cfg, open); err != nil {
 			return Stage{}, exit.User(err)
@@ -111,7 +105,7 @@ func (m Model) dropout(cfg config.Config) float64 {
 	return 0
 }
 
-// inheritPrompts adds the templates, the system prompt and the chat format.
+// inheritPrompts adds the templates, the instruction, the system prompt and the chat format.
 func (m Model) inheritPrompts(ctx context.Context, s *Stage, cfg config.Config, open []string) error {
 	datasets := slices.DeleteFunc(readDatasets(ctx, cfg), (*dataset).isRendered)
 	templates := map[string]string{}
@@ -125,13 +119,9 @@ func (m Model) inheritPrompts(ctx context.Context, s *Stage, cfg config.Config, 
 		return nil
 	}
 	maps.Copy(s.Values, templates)
-	if slices.Contains(open, PromptKey) && slices.ContainsFunc(datasets, (*dataset).choosesPrompt) {
-		if m.Lacks(PromptKey) {
-			return m.LackError(PromptKey, "--set "+PromptKey+"=")
-		}
-		s.LacksInstruction = len(templates) == 0 && slices.ContainsFunc(datasets, m.needsInstruction)
-		if m.MayLackInstruction() {
-			s.Notes = append(s.Notes, oldRecordNote)
+	if slices.Contains(open, InstructionKey) {
+		if err := m.inheritInstruction(s, datasets); err != nil {
+			return err
 		}
 	}
 
@@ -149,6 +139,29 @@ func (m Model) inheritPrompts(ctx context.Context, s *Stage, cfg config.Config, 
 	g := cfg.Train.GRPO
 	if needsChats := cfg.Data.ChatTemplate+g.EnvironmentFactory+g.Episode != "" || len(g.Tools) > 0; m.Plain && !m.Chat && !needsChats {
 		s.Values[chatKey] = "false"
+	}
+	return nil
+}
+
+// inheritInstruction sets data.instruction, unless the stage's templates word all its prompts.
+func (m Model) inheritInstruction(s *Stage, datasets []*dataset) error {
+	lacking := slices.IndexFunc(datasets, func(d *dataset) bool { return !HasOwnWording(d.settings.Template) })
+	switch {
+	case lacking < 0:
+	case m.Lacks(InstructionKey):
+		return m.LackError(InstructionKey, "--set "+InstructionKey+"=")
+	case m.MayLackInstruction():
+		s.Notes = append(s.Notes, oldRecordNote)
+	case !m.Instruction.IsZero():
+		for _, d := range datasets {
+			if t := d.settings.Template; HasOwnWording(t) && usage.InstructionIn(t).Before != m.Instruction.Before {
+				return fmt.Errorf("the model was trained with the instruction %.60q (see %s), but the source %s words its prompts otherwise than %s%s",
+					m.Instruction, m.ConfigFile, d.settings.Path[0], datasets[lacking].settings.Path[0],
+					text.Remedies("to give it to all sources, set "+InstructionKey+" to it",
+						"to give it to some, put it in their template.prompt, and --set "+InstructionKey+"=''"))
+			}
+		}
+		s.Values[InstructionKey] = m.Instruction.String()
 	}
 	return nil
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
@@ -34,9 +33,6 @@ func readDatasets(ctx context.Context, cfg config.Config) (datasets []*dataset) 
 	return datasets
 }
 
-// turnStart is how a chat template begins a turn.
-var turnStart = lazyregexp.New(`^\s*(<\|\w+\|>)+(system|user)\b`)
-
 // isRendered reports whether the prompts have been through a chat template, as token ids and the rows that generate --input writes have.
 func (d *dataset) isRendered() bool {
 	if d.table == nil || !d.choosesPrompt() {
@@ -44,7 +40,7 @@ func (d *dataset) isRendered() bool {
 	}
 	return d.settings.Rows == columns.TokenRows || columns.AreTokenized(d.table.Keys()) ||
 		columns.LayoutNamed(columns.GeneratedRows).IsMarkedIn(d.table.Keys()) ||
-		d.table.MostRowsHave(func(key, text string) bool { return key == "prompt" && turnStart.MatchString(text) })
+		d.table.MostRowsHave(func(key, text string) bool { return key == "prompt" && rowdecode.IsRendered(text) })
 }
 
 // isPlainText reports whether the rows are documents, which have no prompts.
@@ -64,10 +60,9 @@ func (d *dataset) lacksSystem() bool {
 	})
 }
 
-// needsInstruction reports whether the model has an instruction that neither the rows nor their template has.
-func (m Model) needsInstruction(d *dataset) bool {
-	return d.choosesPrompt() && !m.Instruction.IsZero() && !m.Instruction.IsIn(d.table) &&
-		usage.InstructionIn(d.settings.Template).IsZero()
+// HasOwnWording reports whether templates do more than name the columns of a prompt, and so replace a model's instruction.
+func HasOwnWording(t rowdecode.Template) bool {
+	return t.Text != "" || rowdecode.HasFixedText(t.Prompt) || !usage.InstructionIn(t).IsZero()
 }
 
 // LacksSystem reports whether the prompts in the files of s would be read without a system prompt of training that is not known.
@@ -82,31 +77,6 @@ func (m Model) LacksSystem(ctx context.Context, s data.Settings) bool {
 	return !d.isRendered() && d.lacksSystem()
 }
 
-// WithInstruction returns s with the templates that a later stage would get, so that eval and generate give the model's
-// instruction to rows of another layout. lacks is set if the rows need it, but no template can add it.
-func (m Model) WithInstruction(ctx context.Context, s data.Settings, forLoss bool) (_ data.Settings, lacks bool) {
-	d := readDatasets(ctx, config.Config{Data: s})[0]
-	if d.table == nil || d.isRendered() || !m.needsInstruction(d) || forLoss && d.isPlainText(ctx) {
-		return s, false
-	}
-	if d.table.Has("choices") { // templates would replace their layout
-		return s, true
-	}
-	for _, objective := range []string{"", "grpo"} { // the second also reads prompts without answers
-		d.train.Objective = objective
-		if values := m.templates(d); len(values) > 0 {
-			own := config.Config{Data: s}.With(values).Data
-			if t := &own.Template; t.Completion+t.Chosen == "" && slices.ContainsFunc(d.layout().Prompt, d.table.HoldsWholeChats) {
-				t.Prompt, t.Completion = "", t.Prompt // their last reply is the answer
-			}
-			if r := own.ReadingOf(ctx, s.Path, s.Format, forLoss); !r.Detected && r.Columns != nil {
-				return own, false
-			}
-		}
-	}
-	return s, true
-}
-
 // sharedTemplates returns the templates that all datasets get, or none if they differ.
 func (m Model) sharedTemplates(datasets []*dataset) (shared map[string]string) {
 	for i, d := range datasets {
@@ -119,15 +89,14 @@ func (m Model) sharedTemplates(datasets []*dataset) (shared map[string]string) {
 	return shared
 }
 
-// templates returns those that give the rows the prompts of training, or nil. They are the run's own if the
-// rows have their columns. Otherwise, they add the instruction to the prompt of a built-in layout.
+// templates returns the run's own without their instruction, if the rows have their columns and need them.
 func (m Model) templates(d *dataset) map[string]string {
 	own := d.settings
-	if m.Run == nil || d.table == nil || !d.choosesPrompt() || own.Template.Each != "" || m.Instruction.IsIn(d.table) ||
+	if m.Run == nil || d.table == nil || !d.choosesPrompt() || own.Template.Each != "" ||
 		own.Rows != data.FormatAuto && own.Rows != columns.PreferenceRows {
 		return nil
 	}
-	earlier, names := m.Run.Data.Template, d.layout()
+	earlier, names := usage.WithoutInstruction(m.Run.Data.Template), d.layout()
 	use := columns.Use{Rewards: d.train.Generates()}
 	mapping := d.table.Map(columns.Names{Answers: names.Answers, Rejected: names.Rejected}, use)
 	values := map[string]string{}
@@ -137,17 +106,6 @@ func (m Model) templates(d *dataset) map[string]string {
 	case earlier.Prompt == "" && isChat(earlier.Completion) && d.hasColumns(earlier.Completion) && !d.train.Generates() &&
 		own.Template.Completion+own.Template.Chosen == "" && d.train.Objective != "dpo":
 		return map[string]string{completionKey: earlier.Completion} // whole chats
-	case names.Prompt != nil && m.needsInstruction(d):
-		var ok bool
-		if mapping, ok = m.MapWithInstruction(d.table, names, use); !ok {
-			return nil
-		} else if mapping.Prompt == "" { // whole chats
-			if own.Template.Completion+own.Template.Chosen != "" || d.train.Objective == "dpo" {
-				return nil
-			}
-			return map[string]string{completionKey: mapping.Answer}
-		}
-		values[PromptKey], earlier = mapping.Prompt, rowdecode.Template{}
 	default:
 		return nil
 	}
@@ -169,26 +127,10 @@ func (m Model) templates(d *dataset) map[string]string {
 		return nil
 	}
 	maps.DeleteFunc(values, func(_, value string) bool { return value == "" })
+	if !m.Instruction.IsZero() && usage.OnlyNamesLayout(config.Config{Data: own}.With(values).Data.Template) {
+		return nil
+	}
 	return values
-}
-
-// MapWithInstruction is Table.Map with the model's instruction in the prompt. ok is false if the prompt cannot hold it.
-func (m Model) MapWithInstruction(t *columns.Table, names columns.Names, use columns.Use) (mapping columns.Mapping, ok bool) {
-	paragraph, isParagraph := strings.CutSuffix(m.Instruction.Before, "\n\n")
-	if isParagraph = isParagraph && m.Instruction.After == ""; isParagraph {
-		names.Instruction = paragraph
-	}
-	use.Plain = false // the instruction has any cue for the answer
-	if mapping = t.Map(names, use); mapping.Err != nil || !isParagraph && isChat(mapping.Prompt) {
-		return mapping, false
-	} else if mapping.Prompt == "" { // whole chats have it in the template of the answer
-		return mapping, isParagraph && mapping.Rejected == "" && isChat(mapping.Answer)
-	}
-	if !isParagraph {
-		mapping.Prompt = m.Instruction.Around(mapping.Prompt)
-	}
-	mapping.Answer, mapping.Rejected = m.separated(mapping.Answer), m.separated(mapping.Rejected)
-	return mapping, true
 }
 
 // separated starts the template of an answer with a space if that of training does, as after the cue of a plain prompt.

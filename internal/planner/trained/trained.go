@@ -15,14 +15,16 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 // The keys that hold prompt text.
 const (
-	SystemKey = "data.system"
-	PromptKey = "data.template.prompt"
+	SystemKey      = "data.system"
+	InstructionKey = "data.instruction"
+	PromptKey      = "data.template.prompt"
 )
 
 // Model is how a model was trained to be used. The zero value is a model that gofsdp did not train.
@@ -36,7 +38,7 @@ type Model struct {
 	ConfigFile  string
 	ConfigErr   error  // why a config beside the model was not used
 	System      string // data.system, or the system prompt that the rows share
-	Instruction usage.Instruction
+	Instruction rowdecode.Instruction
 	redacted    []string // record.Run.Redacted
 }
 
@@ -124,7 +126,7 @@ func (m *Model) readRun(ctx context.Context, name string, stages int) {
 
 // instructionInRow returns the instruction of a stage's base, if the stage's rows had it already and so needed no
 // template. request is one of those rows.
-func instructionInRow(ctx context.Context, base, request string, stages int) usage.Instruction {
+func instructionInRow(ctx context.Context, base, request string, stages int) rowdecode.Instruction {
 	var earlier Model
 	if !store.IsURI(base) {
 		earlier.readRun(ctx, base, stages)
@@ -138,10 +140,10 @@ func instructionInRow(ctx context.Context, base, request string, stages int) usa
 			return earlier.Instruction
 		}
 	}
-	return usage.Instruction{}
+	return rowdecode.Instruction{}
 }
 
-// Lacks reports whether the model was trained with the text of SystemKey or PromptKey, and that text is not known.
+// Lacks reports whether the model was trained with the text of SystemKey or InstructionKey, and that text is not known.
 func (m Model) Lacks(key string) bool {
 	switch {
 	case m.Run != nil && key == SystemKey:
@@ -163,13 +165,10 @@ func (m Model) MayLackInstruction() bool {
 // LackError explains Lacks. flag is how the user gives the text, without its value.
 func (m Model) LackError(key, flag string) error {
 	what := "a system prompt"
-	if key == PromptKey {
+	if key == InstructionKey {
 		what = "an instruction"
 	}
 	give := flag + "TEXT"
-	if strings.Contains(flag, PromptKey) {
-		give = flag + "'TEXT {{ COLUMN }}' and --set " + completionKey + "='{{ COLUMN }}', or in init with --instruction TEXT"
-	}
 	if m.Run != nil {
 		return fmt.Errorf("the model was trained with %s in which %s has %s in place of a credential; give the whole text with %s",
 			what, m.ConfigFile, redact.Mark, give)
@@ -187,6 +186,7 @@ func (m Model) IsRedacted(key, value string) bool {
 	// An earlier release did not list the redacted keys.
 	return m.redacted == nil || slices.ContainsFunc(m.redacted, func(other string) bool {
 		isTaskTemplate := strings.HasPrefix(key, "data.template.") && strings.HasPrefix(other, "train.task.")
-		return strings.HasPrefix(other, "data.") && strings.HasSuffix(other, key[len("data"):]) || isTaskTemplate
+		hasInstruction := key == InstructionKey && strings.Contains(other, ".template.")
+		return strings.HasPrefix(other, "data.") && (strings.HasSuffix(other, key[len("data"):]) || hasInstruction) || isTaskTemplate
 	})
 }

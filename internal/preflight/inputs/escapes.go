@@ -38,6 +38,7 @@ func CheckEscapes(cfg config.Config, log func(string, ...any)) error {
 		template(prefix+"template.chosen", t.Chosen)
 		template(prefix+"template.rejected", t.Rejected)
 	}
+	errs = append(errs, CheckTextEscapes("data.instruction", cfg.Data.Instruction, log))
 	section("data.", cfg.Data.System, cfg.Data.Template)
 	for i, s := range cfg.Data.Sources {
 		t := s.Template

@@ -12,7 +12,6 @@ import (
 	"golang.org/x/term"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/planner/trained"
@@ -65,7 +64,7 @@ func (c *GenerateFlags) check(tokens *int, asRun bool) error {
 		errs = append(errs, errors.New("--system needs --chat"))
 	}
 	if c.Instruction != nil && (!c.isChat() || c.Input != nil) {
-		errs = append(errs, errors.New("--instruction needs --chat; for the rows of --input, use --set data.template.prompt=TEMPLATE"))
+		errs = append(errs, errors.New("--instruction needs --chat; for the rows of --input, use --set data.instruction=TEXT"))
 	}
 	if c.Batch != nil && *c.Batch < 1 {
 		errs = append(errs, errors.New("--batch: 0 is below the minimum, 1"))
@@ -103,11 +102,7 @@ func (c *GenerateFlags) job(a Console, tokens *int, alone bool) (j inferenceJob,
 		j.flags = append(j.flags, assignment{"--system", trained.SystemKey + "=" + *c.System})
 	}
 	if c.Instruction != nil {
-		var instruction usage.Instruction
-		if *c.Instruction != "" {
-			instruction.Before = *c.Instruction + "\n\n"
-		}
-		j.flags = append(j.flags, assignment{"--instruction", trained.PromptKey + "=" + instruction.Around("{{ prompt }}")})
+		j.flags = append(j.flags, assignment{"--instruction", trained.InstructionKey + "=" + *c.Instruction})
 	}
 	c.addCode(&j, nil)
 	if alone {

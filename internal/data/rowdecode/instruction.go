@@ -1,0 +1,126 @@
+package rowdecode
+
+import (
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+)
+
+// The places of a row's prompt and answer in data.instruction.
+const (
+	PromptMark = "{{ prompt }}"
+	answerMark = "{{ answer }}"
+)
+
+// Instruction is fixed text around a row's prompt.
+type Instruction struct {
+	Before, After string
+	Separator     string // the spaces that begin the answer to a plain prompt
+}
+
+var (
+	promptMark    = lazyregexp.New(`\{\{ *prompt *\}\}`)
+	endsAtAnswer  = lazyregexp.New(`( *)\{\{ *answer *\}\}$`)
+	templateCode  = lazyregexp.New(`(?s)\{\{.*?\}\}|\{%.*?%\}|\{#.*?#\}`)
+	printsLiteral = lazyregexp.New(`\{\{-?\s*\[?\s*["']`)
+	// turnStart is how a chat template begins a turn.
+	turnStart = lazyregexp.New(`^\s*(<\|\w+\|>)+(system|user)\b`)
+)
+
+// ParseInstruction reads a value of data.instruction. Text without PromptMark is a paragraph before the prompt.
+func ParseInstruction(text string) (i Instruction) {
+	at := promptMark.FindStringIndex(text)
+	if at == nil {
+		if text != "" {
+			i.Before = text + "\n\n"
+		}
+		return i
+	}
+	i.Before, i.After = text[:at[0]], text[at[1]:]
+	if m := endsAtAnswer.FindStringSubmatch(i.After); m != nil {
+		i.After, i.Separator = strings.TrimSuffix(i.After, m[0]), m[1]
+	}
+	return i
+}
+
+// String returns the value of data.instruction.
+func (i Instruction) String() string {
+	if paragraph, ok := strings.CutSuffix(i.Before, "\n\n"); i.IsZero() {
+		return ""
+	} else if ok && i.After+i.Separator == "" {
+		return paragraph
+	} else if i.Separator != "" {
+		return i.Before + PromptMark + i.After + i.Separator + answerMark
+	}
+	return i.Before + PromptMark + i.After
+}
+
+// IsZero reports whether the instruction has no words.
+func (i Instruction) IsZero() bool { return strings.TrimSpace(i.Before+i.After) == "" }
+
+// Apply returns the prompt for an input. An input that already has a part of the instruction does not get it twice.
+func (i Instruction) Apply(input string) string {
+	m := chat.Message{Content: input}
+	text := strings.TrimSpace(strings.NewReplacer(chat.ImageTag, " ", chat.VideoTag, " ").Replace(m.Text()))
+	before, after := strings.TrimSpace(i.Before), strings.TrimSpace(i.After)
+	if rest, ok := strings.CutPrefix(text, before); before == "" || !(ok && !joinsWord(before, rest) || hasSentence(text, before)) {
+		input = i.Before + input
+	}
+	if rest, ok := strings.CutSuffix(text, after); after == "" || !(ok && !joinsWord(rest, after) || hasSentence(text, after)) {
+		input += i.After
+	}
+	return input
+}
+
+// joinsWord reports whether a and b meet inside a word, as "Q" and "uick" do. Chinese and Japanese have no such boundary.
+func joinsWord(a, b string) bool {
+	isInWord := func(r rune) bool { return r < 0x2000 && (unicode.IsLetter(r) || unicode.IsDigit(r)) }
+	last, _ := utf8.DecodeLastRuneInString(a)
+	first, _ := utf8.DecodeRuneInString(b)
+	return isInWord(last) && isInWord(first)
+}
+
+// hasSentence reports whether text contains a part of an instruction that is too long to be there by chance.
+func hasSentence(text, part string) bool {
+	const minBytes = 16
+	return len(part) >= minBytes && strings.Contains(text, part)
+}
+
+// IsRendered reports whether a prompt has been through a chat template.
+func IsRendered(prompt string) bool { return turnStart.MatchString(prompt) }
+
+// HasFixedText reports whether a prompt's template has words of its own, and so does more than name columns.
+func HasFixedText(template string) bool {
+	return strings.TrimSpace(templateCode.ReplaceAllString(template, "")) != "" || printsLiteral.MatchString(template)
+}
+
+// addInstruction gives data.instruction to a plain prompt, or to the first user message of a chat.
+func (x *Decoder) addInstruction(d *Document) {
+	if d.Rejected != nil {
+		x.addInstruction(d.Rejected)
+	}
+	i := x.instruction
+	add := func(prompt *string) bool {
+		// A blank prompt stays so for the checks of those, unless the row's image is its question.
+		if IsRendered(*prompt) || strings.TrimSpace(*prompt) == "" && x.Options.ImageColumn+x.Options.VideoColumn == "" {
+			return false
+		}
+		*prompt = i.Apply(*prompt)
+		return true
+	}
+	if d.Kind == PromptCompletion && add(&d.Prompt) && d.Text != "" && !strings.HasPrefix(d.Text, i.Separator) {
+		d.Text = i.Separator + d.Text
+	}
+	for k := range d.Chat.Messages {
+		switch m := &d.Chat.Messages[k]; {
+		case m.Role == chat.System && i.After == "" && hasSentence(m.Content, strings.TrimSpace(i.Before)):
+			return
+		case m.Role == chat.User:
+			add(&m.Content)
+			return
+		}
+	}
+}
