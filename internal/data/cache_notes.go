@@ -20,6 +20,8 @@ type notes struct {
 	ReplyKey   [32]byte `json:",omitzero"` // see builder
 	StopTokens []int32
 	Omitted    omittedParts
+
+	SkippedImages bool `json:",omitzero"` // see ImageTable.skippedImages
 }
 
 const notesFormat = 3
@@ -83,6 +85,7 @@ func (c cache) notesPath(key [32]byte) string {
 // saveNotes may fail: the next run then builds the token file again.
 func (c cache) saveNotes(b *builder) {
 	if b.corpus.examples {
+		b.notes.SkippedImages = b.corpus.images.skippedImages()
 		encoded, _ := json.Marshal(b.notes) // cannot fail
 		_ = atomicfile.Write(c.notesPath(b.key), encoded, 0o644)
 	}
@@ -95,6 +98,6 @@ func (c cache) loadNotes(b *builder, t *tokenFile) bool {
 	}
 	b.notes = notes{}
 	encoded, err := os.ReadFile(c.notesPath(b.key))
-	return err == nil && json.Unmarshal(encoded, &b.notes) == nil &&
+	return err == nil && json.Unmarshal(encoded, &b.notes) == nil && b.corpus.images.canReuse(b.notes.SkippedImages) &&
 		b.notes.Format == notesFormat && b.notes.TokensSum == t.tokensSum && b.notes.ReplyKey == b.replyKey
 }

@@ -74,6 +74,7 @@ func (c *corpus) scanOrRestore(ctx context.Context, prefix []byte) error {
 	path := filepath.Join(c.cacheDir, name)
 	if r, err := readScanResult(ctx, path); err == nil && r.Images.areCurrent(ctx, c.images) {
 		c.restore(r)
+		c.images = c.images.withSampleOf(ctx)
 		c.scanFile = name
 		return nil
 	}

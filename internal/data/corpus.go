@@ -71,6 +71,7 @@ func newTrainingCorpus(ctx context.Context, s Settings, task taskIndex, t *token
 		return nil, err
 	}
 	c := &corpus{decoder: x, log: orDiscard(log), logged: map[string]bool{}, threshold: s.Holdout, task: task, images: NewImageTable(s)}
+	c.images = c.images.withSampleOf(ctx)
 	var validation []file
 	if len(s.Validation) > 0 {
 		if validation, err = listFiles(ctx, s, "data.validation", s.Validation, dataset.Validation, c.log); err != nil {

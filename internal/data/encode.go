@@ -44,7 +44,7 @@ func (b *builder) encodeBatch(x *batch) error {
 		var ids []int32
 		var first, branch int
 		images := d.allImages()
-		err := verifyImages(images)
+		err := b.corpus.images.verifyImages(images)
 		if err == nil && d.Rejected != nil {
 			ids, first, branch, err = b.encodePair(x, d)
 		} else if err == nil {

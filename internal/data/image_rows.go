@@ -293,16 +293,6 @@ func (d *document) allImages() []rowImage {
 	return slices.Concat(d.images, d.rejectedImages)
 }
 
-// verifyImages decodes images, to find damage that their headers do not show.
-func verifyImages(images []rowImage) error {
-	for _, image := range images {
-		if err := image.verify(); err != nil {
-			return fmt.Errorf("%s: %w", image.name, err)
-		}
-	}
-	return nil
-}
-
 // checkImageColumn rejects a data.images.column or data.videos.column that no row of the last pass had.
 func (c *corpus) checkImageColumn() error {
 	const missing = "data.images.column: no chat or prompt has the column %.40q; correct or remove the key"

@@ -52,6 +52,7 @@ type ImageTable struct {
 	videos     VideoSettings
 	timing     func() videoTiming
 	files      *videoFiles
+	sample     *imageSample
 
 	mu       sync.RWMutex
 	byHash   map[[sha256.Size]byte]*imageFile

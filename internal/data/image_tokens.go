@@ -184,7 +184,7 @@ func (t *ImageTable) expandPrompt(tok *tokenizer.Tokenizer, ids []int32, images 
 	if len(images) == 0 {
 		return ids, nil, nil
 	}
-	for _, err := range []error{t.checkTextIDs(ids), verifyImages(images)} {
+	for _, err := range []error{t.checkTextIDs(ids), t.verifyImages(images)} {
 		if err != nil {
 			return nil, nil, err
 		}

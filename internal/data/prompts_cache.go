@@ -44,6 +44,7 @@ type promptNotes struct {
 
 	OtherSplit, BadPrompt bitset // see rowFlaws
 
+	SkippedImages      bool // see ImageTable.skippedImages
 	HasChats, HasPlain bool
 	HasMarkup          bool // a prompt is in the chat template's markup
 	HasPrefill         bool // see Settings.AssistantPrefill
@@ -161,7 +162,7 @@ func (c cache) reusePrompts(ctx context.Context, docs *corpus, key [32]byte, log
 		}
 		return nil
 	}
-	if !p.notes.Images.areCurrent(ctx, docs.images) {
+	if !docs.images.canReuse(p.notes.SkippedImages) || !p.notes.Images.areCurrent(ctx, docs.images) {
 		return nil
 	}
 	for _, line := range p.notes.Log {

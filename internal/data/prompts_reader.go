@@ -136,6 +136,7 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 	}
 	r.notes.HasCoordinates = slices.Contains(r.Corrections.Names, coordinatesCorrection)
 	r.notes.Requests = r.summarizeRequests(&r.sampler, r.notes.HasChats)
+	r.notes.SkippedImages = r.images.skippedImages()
 	r.notes.Images = r.images.describeFiles(ctx, *references)
 	return r.refused()
 }
@@ -191,7 +192,7 @@ func (r *promptReader) renderBatch(x *promptBatch) {
 	defer close(x.done)
 	for i := range x.rows {
 		if p := &x.rows[i]; len(p.images) > 0 {
-			_ = verifyImages(p.images) // rendering reports the error
+			_ = r.images.verifyImages(p.images) // rendering reports the error
 		} else {
 			r.render(p)
 		}

@@ -8,7 +8,7 @@ import (
 // libraries lists the modules that this one requires, with the folders that may import each outside tests, and why no others.
 // Adding a module is a decision, which is recorded here.
 var libraries = []struct{ module, folders, why string }{
-	{"C", "cpu cuda nccl", "everything else builds without a C compiler"},
+	{"C", "cpu cuda nccl internal/kernel/simd", "everything else builds without a C compiler"},
 	{"github.com/prometheus", "runner/internal/metrics", "metrics are served in one place"},
 	{"github.com/alecthomas/kong", "cmd/gofsdp", "the command line is parsed in one place"},
 	{
@@ -79,7 +79,7 @@ var libraries = []struct{ module, folders, why string }{
 	{"gonum.org/v1/plot", "bench/report", "plots are drawn in one place"},
 	{
 		"golang.org/x/sys",
-		`internal/kernel/opcheck runner internal/base/exit device cpu internal/safetensors internal/record internal/data cuda
+		`internal/kernel runner internal/base/exit device cpu internal/safetensors internal/record internal/data cuda
 		nccl collective launcher internal/checkpoint internal/backend/doctor cmd/gofsdp internal/cluster/rayjob`,
 		"whatever knows no operating system stays portable",
 	},

@@ -6,6 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/kernel/nf4"
+	"github.com/gofsdp/gofsdp/internal/kernel/simd"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -103,31 +104,25 @@ func addUpdate(dst []float32, first int, m model.AdapterModule, a, b []float32) 
 	var sums [1024]float32
 	for len(dst) > 0 {
 		row, column := first/m.In, first%m.In
+		factors, rows := b[row*m.Rank:][:m.Rank], a[row/m.Out*m.Rank*m.In+column:]
 		sum := sums[:min(len(sums), len(dst), m.In-column)]
-		combineRows(sum, b[row*m.Rank:][:m.Rank], a[row/m.Out*m.Rank*m.In+column:], m.In)
-		for i, v := range sum {
-			dst[i] += float32(m.Scale) * v
+		if simd.Available {
+			simd.AddCombination(dst[:len(sum)], float32(m.Scale), factors, rows, m.In)
+		} else {
+			combineRows(sum, factors, rows, m.In)
+			for i, v := range sum {
+				dst[i] += float32(m.Scale) * v
+			}
 		}
 		first, dst = first+len(sum), dst[len(sum):]
 	}
 }
 
-// combineRows sets sum to the rows of a, which are stride apart, weighted by factors. It adds four
-// rows per pass, in the order of one at a time.
+// combineRows sets sum to the rows of a, which are stride apart, weighted by factors.
 func combineRows(sum, factors, a []float32, stride int) {
 	clear(sum)
-	row := func(k int) []float32 { return a[k*stride:][:len(sum)] }
-	k := 0
-	for ; k+4 <= len(factors); k += 4 {
-		f0, f1, f2, f3 := factors[k], factors[k+1], factors[k+2], factors[k+3]
-		a0, a1, a2, a3 := row(k), row(k+1), row(k+2), row(k+3)
-		for i, s := range sum {
-			sum[i] = s + f0*a0[i] + f1*a1[i] + f2*a2[i] + f3*a3[i]
-		}
-	}
-	for ; k < len(factors); k++ {
-		factor := factors[k]
-		for i, v := range row(k) {
+	for k, factor := range factors {
+		for i, v := range a[k*stride:][:len(sum)] {
 			sum[i] += factor * v
 		}
 	}

@@ -18,6 +18,8 @@ import (
 	"golang.org/x/image/tiff"
 	"golang.org/x/image/webp"
 	"golang.org/x/sync/semaphore"
+
+	"github.com/gofsdp/gofsdp/internal/kernel/simd"
 )
 
 // Limits of one image. They are checked before it is decoded.
@@ -31,23 +33,39 @@ var errFileSize = fmt.Errorf("the image exceeds the limit of %d MiB; scale it do
 // decoding bounds the pixels that a process decodes at once: eleven phone photos. A pixel takes 5 to 20 bytes, by format.
 var decoding = semaphore.NewWeighted(2 * maxPixels)
 
+// vectorized selects the loops of package simd. Tests compare them with the plain ones.
+var vectorized = simd.Available
+
 // codec is a supported file format.
 type codec struct {
 	name     string
 	config   func(io.Reader) (image.Config, error)
-	decode   func(io.Reader) (image.Image, error)
+	decode   func(file []byte) (image.Image, error)
 	metadata func(file []byte) (exif, xmp []byte)
-	colors   colorMatrix // of YCbCr pixels
+	colors   simd.ColorMatrix // of YCbCr pixels
 }
 
 var (
-	pngCodec  = codec{"PNG", png.DecodeConfig, png.Decode, pngMetadata, fullRange}
-	jpegCodec = codec{"JPEG", jpeg.DecodeConfig, jpeg.Decode, jpegMetadata, fullRange}
-	webpCodec = codec{"WebP", webp.DecodeConfig, webp.Decode, webpMetadata, limitedRange}
-	gifCodec  = codec{"GIF", gif.DecodeConfig, decodeGIF, noMetadata, fullRange}
-	bmpCodec  = codec{"BMP", bmp.DecodeConfig, bmp.Decode, noMetadata, fullRange}
-	tiffCodec = codec{"TIFF", tiff.DecodeConfig, tiff.Decode, tiffMetadata, fullRange}
+	pngCodec  = codec{"PNG", png.DecodeConfig, fromBytes(png.Decode), pngMetadata, fullRange}
+	jpegCodec = codec{"JPEG", jpeg.DecodeConfig, decodeJPEG, jpegMetadata, fullRange}
+	webpCodec = codec{"WebP", webp.DecodeConfig, fromBytes(webp.Decode), webpMetadata, limitedRange}
+	gifCodec  = codec{"GIF", gif.DecodeConfig, fromBytes(decodeGIF), noMetadata, fullRange}
+	bmpCodec  = codec{"BMP", bmp.DecodeConfig, fromBytes(bmp.Decode), noMetadata, fullRange}
+	tiffCodec = codec{"TIFF", tiff.DecodeConfig, fromBytes(tiff.Decode), tiffMetadata, fullRange}
 )
+
+func fromBytes(decode func(io.Reader) (image.Image, error)) func([]byte) (image.Image, error) {
+	return func(file []byte) (image.Image, error) { return decode(bytes.NewReader(file)) }
+}
+
+func decodeJPEG(file []byte) (image.Image, error) {
+	if j := parseBaselineJPEG(file); j != nil && vectorized {
+		if m := j.decode(); m != nil {
+			return m, nil
+		}
+	}
+	return jpeg.Decode(bytes.NewReader(file))
+}
 
 // decodeGIF returns the first frame on its canvas, of which it may cover only a part.
 func decodeGIF(r io.Reader) (image.Image, error) {
@@ -146,6 +164,11 @@ func Size(file []byte) (width, height int, err error) {
 
 // Verify decodes an image, to find damage that its header does not show.
 func Verify(file []byte) error {
+	if h, err := readHeader(file); err == nil && h.codec == &jpegCodec {
+		if j := parseBaselineJPEG(file); j != nil && j.isIntact() {
+			return nil
+		}
+	}
 	return decode(file, func(header, image.Image) error { return nil })
 }
 
@@ -160,7 +183,7 @@ func decode(file []byte, use func(header, image.Image) error) error {
 	defer decoding.Release(pixels)
 	var m image.Image
 	err = h.guard(func() (err error) {
-		m, err = h.decode(bytes.NewReader(file))
+		m, err = h.decode(file)
 		return err
 	})
 	if err != nil {
@@ -169,5 +192,7 @@ func decode(file []byte, use func(header, image.Image) error) error {
 	return use(h, m)
 }
 
-// upright converts the decoded pixels of the file to what a viewer shows on a white background.
-func (h header) upright(m image.Image) *rgb { return h.orientation.apply(toRGB(m, h.colors)) }
+// resized converts the decoded pixels of the file to what a viewer shows on a white background, at this size.
+func (h header) resized(m image.Image, width, height int) *rgb {
+	return toRGB(m, h.colors).resizeUpright(h.orientation, width, height)
+}

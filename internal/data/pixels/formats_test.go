@@ -27,7 +27,7 @@ func TestGIFBMPAndTIFF(t *testing.T) {
 	}
 	for i := range files {
 		var got []byte
-		err := decode(files[i].Bytes(), func(h header, m image.Image) error { got = h.upright(m).pix; return nil })
+		err := decode(files[i].Bytes(), func(h header, m image.Image) error { got = h.resized(m, h.width, h.height).pix; return nil })
 		if err != nil || !bytes.Equal(got, []byte{255, 255, 255, 200, 0, 0}) {
 			t.Errorf("file %d: got %v, %v", i, got, err)
 		}

@@ -19,7 +19,7 @@ func (f Frame) rgb() *rgb { return &rgb{f.Width, f.Height, f.Pix} }
 // DecodeFrame decodes an image file, and stretches it to this size.
 func DecodeFrame(file []byte, width, height int) (f Frame, err error) {
 	err = decode(file, func(h header, m image.Image) error {
-		f = Frame{width, height, h.upright(m).resize(width, height).pix}
+		f = Frame{width, height, h.resized(m, width, height).pix}
 		return nil
 	})
 	return f, err

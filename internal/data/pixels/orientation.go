@@ -12,6 +12,11 @@ type orientation int
 
 func (o orientation) transposes() bool { return o >= 5 }
 
+// mirrors reports whether the stored image's x and y axes run backwards in the upright one.
+func (o orientation) mirrors() (x, y bool) {
+	return o == 2 || o == 3 || o == 7 || o == 8, o == 3 || o == 4 || o == 6 || o == 7
+}
+
 // apply returns m upright.
 func (o orientation) apply(m *rgb) *rgb {
 	if o == 1 {
@@ -21,10 +26,11 @@ func (o orientation) apply(m *rgb) *rgb {
 	first := 0
 	right := 3
 	down := 3 * m.width
-	if o == 2 || o == 3 || o == 7 || o == 8 {
+	mirrorsX, mirrorsY := o.mirrors()
+	if mirrorsX {
 		first, right = 3*(m.width-1), -right
 	}
-	if o == 3 || o == 4 || o == 6 || o == 7 {
+	if mirrorsY {
 		first, down = first+down*(m.height-1), -down
 	}
 	out := newRGB(m.width, m.height)

@@ -42,7 +42,7 @@ func readGolden(t testing.TB, name string) []byte {
 
 func decodeUpright(file []byte) (out *rgb, err error) {
 	err = decode(file, func(h header, m image.Image) error {
-		out = h.upright(m)
+		out = h.resized(m, h.width, h.height)
 		return nil
 	})
 	return out, err

@@ -94,7 +94,7 @@ func (p Processor) Patches(dst []float32, file []byte) error {
 		if n := 3 * p.TemporalPatchSize * width * height; len(dst) != n {
 			panic(fmt.Sprintf("pixels: the patches have %d values, but the destination has %d", n, len(dst)))
 		}
-		p.writePatches(dst, h.upright(m).resize(width, height))
+		p.writePatches(dst, h.resized(m, width, height))
 		return nil
 	})
 }
@@ -102,7 +102,7 @@ func (p Processor) Patches(dst []float32, file []byte) error {
 // PatchesIn is Patches for an image that is stretched to this grid of tokens.
 func (p Processor) PatchesIn(dst []float32, file []byte, rows, columns int) error {
 	return decode(file, func(h header, m image.Image) error {
-		p.writePatches(dst, h.upright(m).resize(columns*p.tokenSide(), rows*p.tokenSide()))
+		p.writePatches(dst, h.resized(m, columns*p.tokenSide(), rows*p.tokenSide()))
 		return nil
 	})
 }

@@ -17,5 +17,5 @@ func (r Raw) UprightSize() (width, height int) {
 
 // Resize returns the upright image at this size, resized as image files are. The result may be r.RGB itself.
 func (r Raw) Resize(width, height int) []byte {
-	return orientation(r.Orientation).apply(&rgb{r.Width, r.Height, r.RGB}).resize(width, height).pix
+	return (&rgb{r.Width, r.Height, r.RGB}).resizeUpright(orientation(r.Orientation), width, height).pix
 }

@@ -3,6 +3,8 @@ package pixels
 import (
 	"image"
 	"image/color"
+
+	"github.com/gofsdp/gofsdp/internal/kernel/simd"
 )
 
 // rgb is an opaque image with three bytes per pixel, row after row.
@@ -16,33 +18,50 @@ func newRGB(width, height int) *rgb { return &rgb{width, height, make([]byte, 3*
 func (m *rgb) row(y int) []byte { return m.pix[3*m.width*y:][:3*m.width] }
 
 // toRGB blends a decoded image on white. Samples of 16 bits keep their high byte.
-func toRGB(m image.Image, colors colorMatrix) *rgb {
+func toRGB(m image.Image, colors simd.ColorMatrix) *rgb {
 	out := newRGB(m.Bounds().Dx(), m.Bounds().Dy())
 	switch m := m.(type) {
 	case *image.YCbCr:
-		colors.convert(out, m)
+		convertColors(out, m, colors)
 	case *image.NYCbCrA:
-		colors.convert(out, &m.YCbCr)
+		convertColors(out, &m.YCbCr, colors)
 		out.fill(func(x, y int) color.NRGBA {
 			p := out.row(y)[3*x:]
 			return color.NRGBA{p[0], p[1], p[2], m.A[m.AOffset(x, y)]}
 		})
 	case *image.NRGBA:
-		out.fill(m.NRGBAAt)
+		if !out.copyOpaque(m.Pix, m.Stride) {
+			out.fill(m.NRGBAAt)
+		}
 	case *image.RGBA:
+		if out.copyOpaque(m.Pix, m.Stride) {
+			break
+		}
 		out.fill(func(x, y int) color.NRGBA {
 			c := m.RGBAAt(x, y)
 			return premultipliedOnWhite(uint32(c.R), uint32(c.G), uint32(c.B), uint32(c.A))
 		})
 	case *image.Gray:
-		out.fill(func(x, y int) color.NRGBA {
-			v := m.GrayAt(x, y).Y
-			return color.NRGBA{v, v, v, 255}
-		})
+		for y := range out.height {
+			row := out.row(y)
+			for x, v := range m.Pix[y*m.Stride:][:out.width] {
+				*(*[3]byte)(row[3*x:]) = [3]byte{v, v, v}
+			}
+		}
 	default:
 		out.fill(func(x, y int) color.NRGBA { return toNRGBA(m.At(x, y)) })
 	}
 	return out
+}
+
+// copyOpaque copies pixels of four bytes, and reports whether that was right because all are opaque.
+func (m *rgb) copyOpaque(pix []byte, stride int) bool {
+	for y := range m.height {
+		if !vectorized || !simd.DropAlpha(m.row(y), pix[y*stride:][:4*m.width]) {
+			return false
+		}
+	}
+	return true
 }
 
 // toNRGBA avoids the rounding of premultiplied alpha.
@@ -76,29 +95,31 @@ func (m *rgb) fill(at func(x, y int) color.NRGBA) {
 	}
 }
 
-// colorMatrix converts BT.601 YCbCr to RGB. Its factors have 16 fractional bits.
-type colorMatrix struct{ black, luma, redCr, greenCb, greenCr, blueCb int32 }
-
+// The matrices of BT.601.
 var (
-	fullRange = colorMatrix{0, 65536, 91881, 22554, 46802, 116130} // JPEG
+	fullRange = simd.ColorMatrix{Luma: 65536, RedCr: 91881, GreenCb: 22554, GreenCr: 46802, BlueCb: 116130} // JPEG
 	// Lossy WebP has luma from 16 to 235, which Go's own conversion does not expand.
-	limitedRange = colorMatrix{16, 76309, 104597, 25675, 53279, 132201}
+	limitedRange = simd.ColorMatrix{Black: 16, Luma: 76309, RedCr: 104597, GreenCb: 25675, GreenCr: 53279, BlueCb: 132201}
 )
 
-func (c colorMatrix) convert(dst *rgb, m *image.YCbCr) {
+func convertColors(dst *rgb, m *image.YCbCr, c simd.ColorMatrix) {
 	chroma := newUpsampler(m)
-	cbs, crs := make([]int32, dst.width), make([]int32, dst.width)
+	cbs, crs := make([]int16, dst.width+1), make([]int16, dst.width+1)
 	for y := range dst.height {
-		chroma.row(cbs, m.Cb, y)
-		chroma.row(crs, m.Cr, y)
-		row := dst.row(y)
-		for x, v := range m.Y[y*m.YStride:][:dst.width] {
-			luma := (int32(v)-c.black)*c.luma + 1<<15
-			cb := cbs[x] - 128
-			cr := crs[x] - 128
-			row[3*x] = clampByte((luma + c.redCr*cr) >> 16)
-			row[3*x+1] = clampByte((luma - c.greenCb*cb - c.greenCr*cr) >> 16)
-			row[3*x+2] = clampByte((luma + c.blueCb*cb) >> 16)
+		chroma.row(cbs[:dst.width], m.Cb, y)
+		chroma.row(crs[:dst.width], m.Cr, y)
+		row, lumas := dst.row(y), m.Y[y*m.YStride:][:dst.width]
+		if vectorized {
+			simd.ToRGB(row, lumas, cbs, crs, &c)
+			continue
+		}
+		for x, v := range lumas {
+			luma := (int32(v)-c.Black)*c.Luma + 1<<15
+			cb := int32(cbs[x]) - 128
+			cr := int32(crs[x]) - 128
+			row[3*x] = clampByte((luma + c.RedCr*cr) >> 16)
+			row[3*x+1] = clampByte((luma - c.GreenCb*cb - c.GreenCr*cr) >> 16)
+			row[3*x+2] = clampByte((luma + c.BlueCb*cb) >> 16)
 		}
 	}
 }
@@ -120,8 +141,8 @@ func newUpsampler(m *image.YCbCr) upsampler {
 	return upsampler{shifts[0], shifts[1], (m.Rect.Dx()-1)>>shifts[0] + 1, (m.Rect.Dy()-1)>>shifts[1] + 1, m.CStride}
 }
 
-// row fills dst with a plane's values at the pixels of row y.
-func (u upsampler) row(dst []int32, plane []byte, y int) {
+// row fills dst with a plane's values at the pixels of row y. It needs the capacity for one more.
+func (u upsampler) row(dst []int16, plane []byte, y int) {
 	// neighbor returns the second nearest of n samples to pixel i.
 	neighbor := func(i, n int) int { return min(max(i/2+2*(i&1)-1, 0), n-1) }
 	near := plane[(y>>u.shiftY)*u.stride:][:u.width]
@@ -130,14 +151,22 @@ func (u upsampler) row(dst []int32, plane []byte, y int) {
 		far = plane[neighbor(y, u.height)*u.stride:][:u.width]
 	}
 	// As in libjpeg, ties round up and down in turn.
+	rounding := [2]int{1 + y&1}
+	if u.shiftX == 1 {
+		rounding = [2]int{7 + u.shiftY, 8 - u.shiftY}
+	}
+	if vectorized && u.shiftX < 2 {
+		simd.Upsample(dst[:cap(dst)], simd.ChromaRow{Near: near, Far: far}, u.shiftX == 1, rounding)
+		return
+	}
 	for x := range dst {
 		i := x >> u.shiftX
-		sum := 3*int32(near[i]) + int32(far[i])
+		sum := 3*int(near[i]) + int(far[i])
 		if u.shiftX != 1 {
-			dst[x] = (sum + 1 + int32(y&1)) >> 2
+			dst[x] = int16(sum+rounding[0]) >> 2
 			continue
 		}
-		j, up := neighbor(x, u.width), int32((x^u.shiftY)&1)
-		dst[x] = (3*sum + 3*int32(near[j]) + int32(far[j]) + 7 + up) >> 4
+		j := neighbor(x, u.width)
+		dst[x] = int16(3*sum+3*int(near[j])+int(far[j])+rounding[x&1]) >> 4
 	}
 }

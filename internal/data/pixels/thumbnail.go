@@ -11,7 +11,7 @@ func Thumbnail(file []byte, side int) ([]byte, error) {
 	var out bytes.Buffer
 	err := decode(file, func(h header, m image.Image) error {
 		longest := max(h.width, h.height, side)
-		small := h.upright(m).resize(max(h.width*side/longest, 1), max(h.height*side/longest, 1))
+		small := h.resized(m, max(h.width*side/longest, 1), max(h.height*side/longest, 1))
 		return jpeg.Encode(&out, small.opaque(), nil)
 	})
 	return out.Bytes(), err

@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -64,12 +66,21 @@ type TextSize struct {
 	Rows       int64
 	Bytes      int64 // of their text
 	CacheBytes int64 // at most, of their tokens and the held-out rows
+	// The pixels of the images, which are decoded once to find damage.
+	JPEGPixels, OtherPixels int64
 }
 
 func measureText(d *data.Data, scale sample.Scale) TextSize {
 	const bytesPerID, bytesPerRow = 4, 48
 	s := d.Stats
 	size := TextSize{Rows: sample.Times(scale.Train, int64(s.Documents)), Bytes: sample.Total(scale, s.TrainBytes, s.HeldOutBytes)}
+	for i := range d.Images.Len() {
+		m, pixels := d.Images.At(i), &size.OtherPixels
+		if extension := strings.ToLower(filepath.Ext(m.Path)); extension == ".jpg" || extension == ".jpeg" || extension == "" { // embedded ones have none
+			pixels = &size.JPEGPixels
+		}
+		*pixels += sample.Times(scale.Train, m.VerifiedPixels())
+	}
 	if d.Prompts != nil {
 		return size
 	}

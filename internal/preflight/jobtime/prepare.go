@@ -1,6 +1,7 @@
 package jobtime
 
 import (
+	"fmt"
 	"math"
 	"strings"
 
@@ -18,15 +19,18 @@ var (
 	readCost     = Rate{"reading rows", 10, "s/GB", 1e-9} // the part of a pass that one thread does
 	tokenizeCost = Rate{"tokenizing", 80, "CPU-s/GB", 1e-9}
 	rowCost      = Rate{"formatting", 50, "CPU-s per million rows", 1e-6}
+	jpegCost     = Rate{"checking JPEG images", 2, "CPU-s per gigapixel", 1e-9}
+	imageCost    = Rate{"checking other images", 20, "CPU-s per gigapixel", 1e-9}
 )
 
-// minPreparedBytes of text take about a second. Less is not worth a line.
-const minPreparedBytes = 16 << 20
+// That much text, or that many pixels, take about a second. Less is not worth a line.
+const minPreparedBytes, minPreparedPixels = 16 << 20, 500_000_000
 
 // prepare prices two passes over the rows, on a node without cached tokens.
 func (e *estimator) prepare() {
 	size := e.volume.Text
-	if size.Bytes < minPreparedBytes {
+	hasImages := size.JPEGPixels+10*size.OtherPixels >= minPreparedPixels
+	if size.Bytes < minPreparedBytes && !hasImages {
 		return
 	}
 	bytes, disk := float64(size.Bytes), e.out.rate(diskRate)
@@ -37,9 +41,14 @@ func (e *estimator) prepare() {
 		reread = float64(files) / disk
 	}
 	compute := (bytes*e.out.rate(tokenizeCost) + float64(size.Rows)*e.out.rate(rowCost)) / float64(e.CPUs)
+	what := "scanning and tokenizing " + text.Bytes(size.Bytes) + " of text"
+	if hasImages {
+		compute += (float64(size.JPEGPixels)*e.out.rate(jpegCost) + float64(size.OtherPixels)*e.out.rate(imageCost)) / float64(e.CPUs)
+		what += fmt.Sprintf(" and checking %.1f gigapixels of images", float64(size.JPEGPixels+size.OtherPixels)/1e9)
+	}
 	seconds := max(pass, reread) + max(pass, compute, reread+written)
 
-	detail := "scanning and tokenizing " + text.Bytes(size.Bytes) + " of text per node on " + text.Count(e.CPUs, "CPU") + ", unless cached"
+	detail := what + " per node on " + text.Count(e.CPUs, "CPU") + ", unless cached"
 	hidden := min(e.out.Phase(progress.Download), seconds)
 	if hidden > 0 {
 		detail += "; another " + Format(hidden) + " overlaps the download"

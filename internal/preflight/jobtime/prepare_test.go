@@ -30,3 +30,14 @@ func TestPreparationOverlapsTheDownload(t *testing.T) {
 		}
 	}
 }
+
+func TestPreparePricesImages(t *testing.T) {
+	j := newJob(t, "")
+	j.CPUs = 10
+	j.Volume = func() autoplan.Volume {
+		return autoplan.Volume{Steps: 100, Text: autoplan.TextSize{JPEGPixels: 600e9, OtherPixels: 10e9}}
+	}
+	if got := j.Estimate().Phase(Prepare); math.Round(got) != 140 {
+		t.Errorf("%.1f s, want 140", got)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"hash/fnv"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/kernel/simd"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 )
 
@@ -58,6 +59,10 @@ func EncodeWeights(dst []byte, values []float32, dtype safetensors.DType, stocha
 	h := fnv.New64a()
 	h.Write([]byte("export " + param))
 	key := device.RandomKey(0, h.Sum64())
+	if simd.Available {
+		simd.RoundStochastically(dst, values, key+uint64(first))
+		return
+	}
 	for i, v := range values {
 		le.PutUint16(dst[2*i:], device.StochasticBF16(v, device.RandomAt(key, uint64(first+i))))
 	}

@@ -1,0 +1,75 @@
+package data
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/gofsdp/gofsdp/internal/data/sample"
+)
+
+// A command that only estimates a run, as init and plan do, decodes the first images up to sampledPixels, and one in
+// sampledShare of the others. Lengths need only the headers.
+var sampledPixels int64 = 200_000_000 // tests lower it
+
+const sampledShare = 64
+
+// imageSample chooses the images that such a command verifies. It is nil in a run, which verifies all.
+type imageSample struct {
+	mu      sync.Mutex
+	pixels  int64 // of the images so far
+	chosen  map[*imageFile]bool
+	skipped bool
+}
+
+// withSampleOf makes t, which may be nil, verify only a sample if ctx is that of an estimate. It returns t.
+func (t *ImageTable) withSampleOf(ctx context.Context) *ImageTable {
+	if t != nil && sample.From(ctx) != nil {
+		t.sample = &imageSample{chosen: map[*imageFile]bool{}}
+	}
+	return t
+}
+
+func (s *imageSample) includes(f *imageFile) bool {
+	if s == nil {
+		return true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	chosen, ok := s.chosen[f]
+	if !ok {
+		s.pixels += f.VerifiedPixels()
+		chosen = s.pixels <= sampledPixels || f.Hash[0]%sampledShare == 0
+		s.chosen[f], s.skipped = chosen, s.skipped || !chosen
+	}
+	return chosen
+}
+
+// VerifiedPixels returns the pixels that preparing decodes for m. Of a video file, that is next to none.
+func (m Image) VerifiedPixels() int64 {
+	frames := 1
+	if m.Video != nil {
+		frames = len(m.Video.Frames)
+	}
+	return int64(frames) * int64(m.Width) * int64(m.Height)
+}
+
+// verifyImages decodes images, to find damage that their headers do not show.
+func (t *ImageTable) verifyImages(images []rowImage) error {
+	for _, image := range images {
+		if !t.sample.includes(image.imageFile) {
+			continue
+		} else if err := image.verify(); err != nil {
+			return fmt.Errorf("%s: %w", image.name, err)
+		}
+	}
+	return nil
+}
+
+// skippedImages reports whether verifyImages has left any out, once all calls have returned. The cache records that.
+func (t *ImageTable) skippedImages() bool { return t != nil && t.sample != nil && t.sample.skipped }
+
+// canReuse reports whether a cache entry serves this table, given the skippedImages of the one that wrote it.
+func (t *ImageTable) canReuse(skippedImages bool) bool {
+	return !skippedImages || t != nil && t.sample != nil
+}

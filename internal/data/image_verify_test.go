@@ -1,0 +1,35 @@
+package data
+
+import (
+	"crypto/sha256"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/data/sample"
+)
+
+func TestRunVerifiesTheImagesThatAnEstimateSkipped(t *testing.T) {
+	o := imageOptions(t)
+	cut := testImages["D.png"][:len(testImages["D.png"])-20]
+	for sha256.Sum256([]byte(cut))[0]%sampledShare == 0 {
+		cut = cut[:len(cut)-1]
+	}
+	estimate := sample.With(t.Context(), sample.New(t.Context(), 1, nil))
+	defer func(pixels int64) { sampledPixels = pixels }(sampledPixels)
+	for _, prompts := range []bool{false, true} {
+		s := imageSettings(t, o, "a.jsonl", imageRow(`["A.png"]`, "<image>q", "a")+imageRow(`["cut.png"]`, "<image>r", "b"))
+		if s.SequenceLength = 256; prompts {
+			s = s.ForPrompts(8, "auto")
+		}
+		writeBeside(t, s, "cut.png", cut)
+		sampledPixels = 1e6
+		_, err := Open(estimate, s, o)
+		wantError(t, err, "cut.png", "damaged")
+
+		sampledPixels = 0
+		d, err := Open(estimate, s, o)
+		must(t, err)
+		must(t, d.Close())
+		_, err = Open(t.Context(), s, o) // the cache has the estimate's tokens
+		wantError(t, err, "cut.png", "damaged")
+	}
+}

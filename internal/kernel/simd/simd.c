@@ -1,0 +1,254 @@
+//go:build cgo && (amd64 || arm64)
+
+#include "simd.h"
+
+#include <string.h>
+
+#define INLINE static inline __attribute__((always_inline))
+#define LIST(...) __VA_ARGS__
+
+// DISPATCH defines simd_NAME, which runs the inline function NAME as compiled for the chosen instruction set.
+// AVX2 comes without FMA, because Go fuses no multiply-add on amd64.
+#if defined(__x86_64__)
+#define DISPATCH(name, parameters, arguments)                                             \
+  __attribute__((target("avx2"))) static void name##_avx2 parameters { name arguments; } \
+  void simd_##name(int avx2, LIST parameters) { avx2 ? name##_avx2 arguments : name arguments; }
+#else
+#define DISPATCH(name, parameters, arguments) \
+  void simd_##name(int avx2, LIST parameters) { (void)avx2, name arguments; }
+#endif
+
+typedef int32_t i32x8 __attribute__((vector_size(32)));
+typedef uint32_t u32x8 __attribute__((vector_size(32)));
+typedef float f32x8 __attribute__((vector_size(32)));
+
+#if defined(__clang__)
+#define SHUFFLE(a, b, ...) __builtin_shufflevector(a, b, __VA_ARGS__)
+#else
+#define SHUFFLE(a, b, ...) __builtin_shuffle(a, b, (u32x8){__VA_ARGS__})
+#endif
+
+INLINE uint8_t clamp_byte(int32_t v) {
+  v = v < 0 ? 0 : v;
+  return (uint8_t)(v > 255 ? 255 : v);
+}
+
+// The inverse DCT is that of Loeffler, Ligtenberg and Moschytz (ICASSP 1989). Its constants and shifts are those of Go's
+// image/jpeg, so that both give the same pixels. The lanes are unsigned, because a damaged file overflows them.
+
+#define SHIFT(x, bits) ((u32x8)((i32x8)(x) >> (bits)))
+#define BUTTERFLY(a, b) (a += b, b = a - b - b)
+#define ROTATE(a, b, shift, cosine, sine)                      \
+  do {                                                         \
+    u32x8 p = SHIFT(a, shift), q = SHIFT(b, shift);            \
+    a = p * cosine - q * sine, b = q * cosine + p * sine;      \
+  } while (0)
+
+// transform applies one pass to x, whose index is the frequency before and the position after it.
+INLINE void transform(u32x8 x[8], int second) {
+  u32x8 even0 = x[0], even1 = x[4], even2 = x[2], even3 = x[6], odd0 = x[1], odd1 = x[5], odd2 = x[3], odd3 = x[7];
+  if (second) {
+    even0 += 1 << 19;
+    BUTTERFLY(even0, even1);
+    even0 = SHIFT(even0, 2), even1 = SHIFT(even1, 2);
+    ROTATE(even2, even3, 13, 1108, 2676);
+    odd1 = SHIFT(odd1, 13) * 11585, odd2 = SHIFT(odd2, 13) * 11585;
+  } else {
+    even0 <<= 17, even1 <<= 17, odd0 <<= 7, odd3 <<= 7;
+    BUTTERFLY(even0, even1);
+    ROTATE(even2, even3, 0, 70936, 171254);
+    odd1 *= 181, odd2 *= 181;
+  }
+  BUTTERFLY(even0, even3), BUTTERFLY(even1, even2);
+  BUTTERFLY(odd0, odd3), BUTTERFLY(odd0, odd2), BUTTERFLY(odd3, odd1);
+  ROTATE(odd3, odd0, second ? 14 : 2, 3406, 2276);
+  ROTATE(odd2, odd1, second ? 14 : 2, 4017, 799);
+  x[0] = even0 + odd0, x[1] = even1 + odd1, x[2] = even2 + odd2, x[3] = even3 + odd3;
+  x[7] = even0 - odd0, x[6] = even1 - odd1, x[5] = even2 - odd2, x[4] = even3 - odd3;
+}
+
+INLINE void transpose(u32x8 x[8]) {
+  u32x8 y[8], z[8];
+  for (int i = 0; i < 8; i += 2) {
+    y[i] = SHUFFLE(x[i], x[i + 1], 0, 8, 1, 9, 4, 12, 5, 13);
+    y[i + 1] = SHUFFLE(x[i], x[i + 1], 2, 10, 3, 11, 6, 14, 7, 15);
+  }
+  for (int i = 0; i < 4; i++) {
+    int from = i / 2 * 4 + i % 2;
+    z[2 * i] = SHUFFLE(y[from], y[from + 2], 0, 1, 8, 9, 4, 5, 12, 13);
+    z[2 * i + 1] = SHUFFLE(y[from], y[from + 2], 2, 3, 10, 11, 6, 7, 14, 15);
+  }
+  for (int i = 0; i < 4; i++) {
+    x[i] = SHUFFLE(z[i], z[i + 4], 0, 1, 2, 3, 8, 9, 10, 11);
+    x[i + 4] = SHUFFLE(z[i], z[i + 4], 4, 5, 6, 7, 12, 13, 14, 15);
+  }
+}
+
+INLINE void inverse_dct(uint8_t *restrict dst, size_t stride, const int16_t *blocks, size_t n, const int32_t *restrict steps) {
+  for (; n > 0; n--, blocks += 64, dst += 8) {
+    union {
+      u32x8 vectors[8];
+      int32_t values[64];
+    } x;
+    uint8_t pixels[64];
+    for (int i = 0; i < 64; i++) x.values[i] = blocks[i] * steps[i];
+    transform(x.vectors, 0);
+    transpose(x.vectors);
+    transform(x.vectors, 1);
+    for (int i = 0; i < 64; i++) pixels[i] = clamp_byte((x.values[i] >> 18) + 128);
+    for (int y = 0; y < 8; y++) memcpy(dst + y * stride, pixels + 8 * y, 8);
+  }
+}
+DISPATCH(inverse_dct, (uint8_t * dst, size_t stride, const int16_t *blocks, size_t n, const int32_t *steps), (dst, stride, blocks, n, steps))
+
+INLINE void upsample(int16_t *restrict dst, const uint8_t *near, const uint8_t *far, size_t n, int halved, int round_even,
+                     int round_odd) {
+#define AT(i) (3 * near[i] + far[i])
+  const int16_t even = (int16_t)round_even, odd = (int16_t)round_odd;
+  if (!halved) {
+    for (size_t i = 0; i < n; i++) dst[i] = (int16_t)(AT(i) + even) >> 2;
+    return;
+  }
+  dst[0] = (4 * AT(0) + even) >> 4;
+  for (size_t i = 0; i + 1 < n; i++) {
+    int16_t left = AT(i), right = AT(i + 1);
+    dst[2 * i + 1] = (int16_t)(3 * left + right + odd) >> 4;
+    dst[2 * i + 2] = (int16_t)(3 * right + left + even) >> 4;
+  }
+  dst[2 * n - 1] = (4 * AT(n - 1) + odd) >> 4;
+#undef AT
+}
+DISPATCH(upsample, (int16_t * dst, const uint8_t *near, const uint8_t *far, size_t n, int halved, int round_even, int round_odd),
+         (dst, near, far, n, halved, round_even, round_odd))
+
+INLINE void to_rgb(uint8_t *restrict dst, const uint8_t *luma, const int16_t *cb, const int16_t *cr, size_t n, const int32_t *matrix) {
+  const int32_t black = matrix[0], gain = matrix[1], red_cr = matrix[2], green_cb = matrix[3], green_cr = matrix[4], blue_cb = matrix[5];
+  for (size_t i = 0; i < n; i++) {
+    int32_t y = (luma[i] - black) * gain + (1 << 15), b = cb[i] - 128, r = cr[i] - 128;
+    dst[3 * i] = clamp_byte((y + red_cr * r) >> 16);
+    dst[3 * i + 1] = clamp_byte((y - green_cb * b - green_cr * r) >> 16);
+    dst[3 * i + 2] = clamp_byte((y + blue_cb * b) >> 16);
+  }
+}
+DISPATCH(to_rgb, (uint8_t * dst, const uint8_t *luma, const int16_t *cb, const int16_t *cr, size_t n, const int32_t *matrix),
+         (dst, luma, cb, cr, n, matrix))
+
+INLINE void drop_alpha(uint8_t *restrict dst, const uint8_t *src, size_t n, uint8_t *least_alpha) {
+  uint8_t least = 255;
+  for (size_t i = 0; i < n; i++) {
+    dst[3 * i] = src[4 * i], dst[3 * i + 1] = src[4 * i + 1], dst[3 * i + 2] = src[4 * i + 2];
+    least = src[4 * i + 3] < least ? src[4 * i + 3] : least;
+  }
+  *least_alpha = least;
+}
+DISPATCH(drop_alpha, (uint8_t * dst, const uint8_t *src, size_t n, uint8_t *least_alpha), (dst, src, n, least_alpha))
+
+// resize_rows works on four rows at once. scratch holds 16 values per input: that pixel of each row, with a spare channel.
+INLINE void resize_rows(uint8_t *restrict dst, size_t outputs, const uint8_t *src, size_t inputs, size_t rows, const int32_t *first,
+                        const int32_t *count, const int32_t *weights, size_t stride, int bits, int32_t *restrict scratch) {
+  for (size_t y = 0; y < rows; y += 4) {
+    const uint8_t *in[4];
+    uint8_t *out[4];
+    for (size_t r = 0; r < 4; r++) {
+      size_t row = y + r < rows ? y + r : rows - 1;
+      in[r] = src + 3 * inputs * row, out[r] = dst + 3 * outputs * row;
+    }
+    for (size_t x = 0; x + 1 < inputs; x++) {
+      uint32_t words[4];
+      for (int r = 0; r < 4; r++) memcpy(&words[r], in[r] + 3 * x, 4);
+      const u32x8 shifts = {0, 8, 16, 24, 0, 8, 16, 24};
+      for (int r = 0; r < 4; r += 2) {
+        u32x8 pair = SHUFFLE((u32x8){0} + words[r], (u32x8){0} + words[r + 1], 0, 1, 2, 3, 12, 13, 14, 15) >> shifts & 255;
+        memcpy(scratch + 16 * x + 4 * r, &pair, sizeof pair);
+      }
+    }
+    for (int i = 0; i < 16; i++) scratch[16 * (inputs - 1) + i] = in[i / 4][3 * (inputs - 1) + i % 4 % 3];
+
+    for (size_t x = 0; x < outputs; x++) {
+      const i32x8 rounding = (i32x8){0} + (1 << bits) / 2;
+      i32x8 sums[2] = {rounding, rounding};
+      const int32_t *pixel = scratch + 16 * (size_t)first[x], *w = weights + x * stride, *end = w + count[x];
+      for (; w < end; w++, pixel += 16) {
+        for (int half = 0; half < 2; half++) {
+          i32x8 values;
+          memcpy(&values, pixel + 8 * half, sizeof values);
+          sums[half] += values * *w;
+        }
+      }
+      for (int half = 0; half < 2; half++) {
+        i32x8 v = sums[half] >> bits;
+        u32x8 bytes = (u32x8)((v & (v > 0)) | (v > 255)) & 255;
+        bytes |= SHUFFLE(bytes, bytes, 1, 1, 1, 1, 5, 5, 5, 5) << 8 | SHUFFLE(bytes, bytes, 2, 2, 2, 2, 6, 6, 6, 6) << 16;
+        for (int r = 0; r < 2; r++) {
+          uint32_t word = bytes[4 * r];
+          if (x + 1 < outputs) { // the next pixel overwrites the fourth byte
+            memcpy(out[2 * half + r] + 3 * x, &word, 4);
+          } else {
+            memcpy(out[2 * half + r] + 3 * x, &word, 3);
+          }
+        }
+      }
+    }
+  }
+}
+DISPATCH(resize_rows,
+         (uint8_t * dst, size_t outputs, const uint8_t *src, size_t inputs, size_t rows, const int32_t *first, const int32_t *count,
+          const int32_t *weights, size_t stride, int bits, int32_t *scratch),
+         (dst, outputs, src, inputs, rows, first, count, weights, stride, bits, scratch))
+
+INLINE void combine_bytes(uint8_t *restrict dst, const uint8_t *src, size_t n, const int32_t *weights, size_t count, int bits) {
+  enum { TILE = 512 };
+  for (size_t at = 0; at < n; at += TILE) {
+    size_t length = n - at < TILE ? n - at : TILE;
+    int32_t sums[TILE];
+    for (size_t i = 0; i < length; i++) sums[i] = (1 << bits) / 2;
+    for (size_t k = 0; k < count; k++) {
+      const int16_t weight = (int16_t)weights[k];
+      const uint8_t *row = src + k * n + at;
+      for (size_t i = 0; i < length; i++) sums[i] += weight * (int16_t)row[i];
+    }
+    for (size_t i = 0; i < length; i++) dst[at + i] = clamp_byte(sums[i] >> bits);
+  }
+}
+DISPATCH(combine_bytes, (uint8_t * dst, const uint8_t *src, size_t n, const int32_t *weights, size_t count, int bits),
+         (dst, src, n, weights, count, bits))
+
+INLINE void add_combination(float *restrict dst, size_t n, float scale, const float *factors, size_t count, const float *rows,
+                            size_t stride) {
+  size_t at = 0;
+  for (; at + 64 <= n; at += 64) {
+    f32x8 sums[8] = {{0}}, v;
+    for (size_t k = 0; k < count; k++) {
+      for (int i = 0; i < 8; i++) {
+        memcpy(&v, rows + k * stride + at + 8 * i, sizeof v);
+        sums[i] += factors[k] * v;
+      }
+    }
+    for (int i = 0; i < 8; i++) {
+      memcpy(&v, dst + at + 8 * i, sizeof v);
+      v += scale * sums[i];
+      memcpy(dst + at + 8 * i, &v, sizeof v);
+    }
+  }
+  for (; at < n; at++) {
+    float sum = 0;
+    for (size_t k = 0; k < count; k++) sum += factors[k] * rows[k * stride + at];
+    dst[at] += scale * sum;
+  }
+}
+DISPATCH(add_combination, (float *dst, size_t n, float scale, const float *factors, size_t count, const float *rows, size_t stride),
+         (dst, n, scale, factors, count, rows, stride))
+
+INLINE void round_stochastically(uint8_t *restrict dst, const float *src, size_t n, uint64_t key) {
+  for (size_t i = 0; i < n; i++) {
+    uint64_t z = key + i + 0x9e3779b97f4a7c15;
+    z = (z ^ z >> 30) * 0xbf58476d1ce4e5b9;
+    z = (z ^ z >> 27) * 0x94d049bb133111eb;
+    uint32_t bits, random = (uint32_t)(z ^ z >> 31) & 0xffff;
+    memcpy(&bits, src + i, sizeof bits);
+    // Adding to an infinity leaves its upper half as it is.
+    uint16_t rounded = (uint16_t)((bits & 0x7fffffff) > 0x7f800000 ? bits >> 16 | 0x40 : (bits + random) >> 16);
+    memcpy(dst + 2 * i, &rounded, sizeof rounded);
+  }
+}
+DISPATCH(round_stochastically, (uint8_t * dst, const float *src, size_t n, uint64_t key), (dst, src, n, key))

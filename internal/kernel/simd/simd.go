@@ -1,0 +1,96 @@
+//go:build cgo && (amd64 || arm64)
+
+package simd
+
+// #cgo CFLAGS: -O3
+// #include "simd.h"
+import "C"
+
+import (
+	"unsafe"
+
+	"golang.org/x/sys/cpu"
+)
+
+// Available is false in a build without cgo, where the functions panic.
+const Available = true
+
+var avx2 = flag(cpu.X86.HasAVX2)
+
+func flag(b bool) C.int {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// first returns the address of a slice's first element. It panics unless the slice has n elements.
+func first[To, From any](s []From, n int) *To {
+	return (*To)(unsafe.Pointer(unsafe.SliceData(s[:n:len(s)])))
+}
+
+// InverseDCT writes a row of JPEG blocks to the first eight rows of dst, which are stride apart. The coefficients of
+// a block, and their quantization steps, are stored column after column.
+func InverseDCT(dst []byte, stride int, blocks [][64]int16, steps *[64]int32) {
+	n := len(blocks)
+	C.simd_inverse_dct(avx2, first[C.uint8_t](dst, 7*stride+8*n), C.size_t(stride), first[C.int16_t](blocks, n), C.size_t(n),
+		first[C.int32_t](steps[:], 64))
+}
+
+// Upsample writes the chroma of a row of pixels to dst, as libjpeg does. If the chroma is halved, there are two pixels
+// for each sample. rounding is added to the sums of the even and of the odd pixels; without halving, the first is for all.
+func Upsample(dst []int16, src ChromaRow, halved bool, rounding [2]int) {
+	if n := len(src.Near); n > 0 {
+		C.simd_upsample(avx2, first[C.int16_t](dst, n<<flag(halved)), first[C.uint8_t](src.Near, n), first[C.uint8_t](src.Far, n),
+			C.size_t(n), flag(halved), C.int(rounding[0]), C.int(rounding[1]))
+	}
+}
+
+// ToRGB writes three bytes to dst for each value of luma.
+func ToRGB(dst, luma []byte, cb, cr []int16, m *ColorMatrix) {
+	n := len(luma)
+	C.simd_to_rgb(avx2, first[C.uint8_t](dst, 3*n), first[C.uint8_t](luma, n), first[C.int16_t](cb, n), first[C.int16_t](cr, n),
+		C.size_t(n), (*C.int32_t)(unsafe.Pointer(m)))
+}
+
+// DropAlpha copies the colors of RGBA pixels to dst, and reports whether all are opaque.
+func DropAlpha(dst, src []byte) (opaque bool) {
+	var least C.uint8_t
+	n := len(src) / 4
+	C.simd_drop_alpha(avx2, first[C.uint8_t](dst, 3*n), first[C.uint8_t](src, 4*n), C.size_t(n), &least)
+	return least == 255
+}
+
+// ResizeRows resamples each row of RGB pixels in src, which has that width. scratch needs 16 values per pixel of a row.
+func ResizeRows(dst, src []byte, width int, f *Filter, scratch []int32) {
+	outputs, rows := len(f.First), len(src)/(3*width)
+	for i, from := range f.First {
+		if n := f.Count[i]; from < 0 || n < 0 || int(n) > f.Stride || int(from)+int(n) > width {
+			panic("simd: a filter reads outside its row")
+		}
+	}
+	C.simd_resize_rows(avx2, first[C.uint8_t](dst, 3*outputs*rows), C.size_t(outputs), first[C.uint8_t](src, 3*width*rows), C.size_t(width),
+		C.size_t(rows), first[C.int32_t](f.First, outputs), first[C.int32_t](f.Count, outputs),
+		first[C.int32_t](f.Weights, outputs*f.Stride), C.size_t(f.Stride), C.int(f.Bits), first[C.int32_t](scratch, 16*width))
+}
+
+// CombineBytes sets dst to the weighted sum of the rows of src, which have its length, rounded and clamped.
+// The weights have that many fractional bits, and fit int16.
+func CombineBytes(dst, src []byte, weights []int32, bits uint) {
+	n, count := len(dst), len(weights)
+	C.simd_combine_bytes(avx2, first[C.uint8_t](dst, n), first[C.uint8_t](src, n*count), C.size_t(n),
+		first[C.int32_t](weights, count), C.size_t(count), C.int(bits))
+}
+
+// AddCombination adds to dst scale times the sum of the rows, which are stride apart, weighted by factors. It sums in their order.
+func AddCombination(dst []float32, scale float32, factors, rows []float32, stride int) {
+	n, count := len(dst), len(factors)
+	C.simd_add_combination(avx2, first[C.float](dst, n), C.size_t(n), C.float(scale), first[C.float](factors, count), C.size_t(count),
+		first[C.float](rows, (count-1)*stride+n), C.size_t(stride))
+}
+
+// RoundStochastically writes device.StochasticBF16 of each src[i], with device.RandomAt(key, i), to dst.
+func RoundStochastically(dst []byte, src []float32, key uint64) {
+	n := len(src)
+	C.simd_round_stochastically(avx2, first[C.uint8_t](dst, 2*n), first[C.float](src, n), C.size_t(n), C.uint64_t(key))
+}

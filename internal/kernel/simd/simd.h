@@ -1,0 +1,15 @@
+#include <stddef.h>
+#include <stdint.h>
+
+// The Go functions of the same names describe these, and check their bounds. avx2 selects the instruction set.
+void simd_inverse_dct(int avx2, uint8_t *dst, size_t stride, const int16_t *blocks, size_t n, const int32_t *steps);
+void simd_upsample(int avx2, int16_t *dst, const uint8_t *near, const uint8_t *far, size_t n, int halved, int round_even,
+                   int round_odd);
+void simd_to_rgb(int avx2, uint8_t *dst, const uint8_t *luma, const int16_t *cb, const int16_t *cr, size_t n, const int32_t *matrix);
+void simd_drop_alpha(int avx2, uint8_t *dst, const uint8_t *src, size_t n, uint8_t *least_alpha);
+void simd_resize_rows(int avx2, uint8_t *dst, size_t outputs, const uint8_t *src, size_t inputs, size_t rows, const int32_t *first,
+                      const int32_t *count, const int32_t *weights, size_t stride, int bits, int32_t *scratch);
+void simd_combine_bytes(int avx2, uint8_t *dst, const uint8_t *src, size_t n, const int32_t *weights, size_t count, int bits);
+void simd_add_combination(int avx2, float *dst, size_t n, float scale, const float *factors, size_t count, const float *rows,
+                          size_t stride);
+void simd_round_stochastically(int avx2, uint8_t *dst, const float *src, size_t n, uint64_t key);
