@@ -78,6 +78,9 @@ func (in Input) FollowTraining(ctx context.Context, model Model) error {
 		in.Log("note: reading the rows as in training, from %s: %s", from, strings.Join(followed, ", "))
 	}
 	in.defaultToChats(ctx, model)
+	if m.Run == nil && !in.isExplicit("data.empty_answers") {
+		in.Rows.EmptyAnswers = defaults.EmptyAnswers
+	}
 	for _, f := range usage.Fields(in.Rows) {
 		if !in.isExplicit(f.Key) && m.IsRedacted(f.Key, *f.Value) {
 			return exit.User(fmt.Errorf("%s has %s in place of text that looked like a credential, so the rows would differ from those of training; give the whole value with --set %[1]s=TEXT", f.Key, redact.Mark))
@@ -223,22 +226,28 @@ func (in Input) followChat(chat bool) (followed []string) {
 // defaultToChats gives data.template.chat the value that a run of the model would, unless the flags or its training have decided.
 // The scores of a model and of its fine-tune are then of the same format.
 func (in Input) defaultToChats(ctx context.Context, model Model) {
-	if in.Rows.Template.Chat || in.Rows.System != "" || !in.mayChat() || in.followsPlainRun() || in.GRPO != nil && hasTools(*in.GRPO) {
+	rows := in.Rows
+	if in.isExplicit(chatKey) || rows.System != "" || !in.mayChat() || in.followsPlainRun() || in.GRPO != nil && hasTools(*in.GRPO) {
 		return
 	}
 	tok, err := model.Tokenizer()
-	if err != nil || !defaults.Chat(*in.Rows, tok) { // opening the model reports the error
+	if err != nil || !defaults.Chat(*rows, tok) { // opening the model reports the error
 		return
 	}
 	prompts := in.firstPrompts(ctx, tok)
 	hasPlain := slices.ContainsFunc(prompts, func(p *data.Prompt) bool { return !p.Chat })
-	// Without plain prompts, the key only affects transcripts, which stay documents if the run read them so.
-	if defaults.AreRendered(prompts, tok) || in.Trained.Run != nil && !hasPlain {
-		return
-	}
-	in.Rows.Template.Chat = true
-	if hasPlain {
+	switch {
+	case defaults.AreRendered(prompts, tok):
+		if rows.Template.Chat {
+			in.Log("note: the prompts have been through a chat template already, so they stay as they are")
+		}
+		rows.Template.Chat = false
+	case rows.Template.Chat: // as in training
+	case hasPlain:
 		in.Log("note: reading the prompts as chats, as a run would; --set %s=false leaves them plain", chatKey)
+		fallthrough
+	case in.Trained.Run == nil: // transcripts become chats too, unless the model's run read them as documents
+		rows.Template.Chat = true
 	}
 }
 

@@ -7,6 +7,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
+// EmptyAnswers is the value of an omitted data.empty_answers, for supervised runs and for eval.
+const EmptyAnswers = "skip"
+
 // Chat returns the value of an omitted data.template.chat, for runs, eval and generate --input: prompts become chats
 // if there is a chat template. tok is the model's tokenizer, or nil if it has none. See also AreRendered.
 func Chat(s data.Settings, tok *tokenizer.Tokenizer) bool {

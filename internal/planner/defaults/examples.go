@@ -34,7 +34,7 @@ func (c *Chooser) EmptyAnswers() string {
 	if c.fixed[emptyAnswersKey] || c.cfg.Train.Generates() {
 		return c.cfg.Data.EmptyAnswers
 	}
-	return "skip"
+	return EmptyAnswers
 }
 
 // WantsChats reports whether prompts with answers should become chats, given a chat template.
