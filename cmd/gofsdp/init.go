@@ -19,7 +19,7 @@ import (
 
 type initCommand struct {
 	File             string   `arg:"" default:"gofsdp.yaml" help:"Output file, or - for standard output."`
-	Command          []string `arg:"" optional:"" help:"After --, another trainer's command, whose job the configuration then describes: llamafactory-cli train, swift sft or rlhf, trl sft, dpo or grpo, verl or EasyR1. It is read, not run."`
+	Command          []string `arg:"" optional:"" help:"After --, another trainer's command, whose job the configuration then describes: llamafactory-cli train, swift sft or rlhf, trl sft, dpo or grpo, verl or EasyR1, which are read, not run; or a Python script or notebook for TRL or transformers' Trainer, which is run up to train()."`
 	Model            string   `placeholder:"MODEL" help:"Model to fine-tune: a Hub name or a directory. With --data, init measures both and writes a short configuration for them."`
 	Data             []string `sep:"none" placeholder:"PATH" help:"Training file, directory, glob or URI; may be repeated."`
 	PromptColumn     []string `sep:"none" placeholder:"COLUMN" help:"Column or dotted path that is part of the prompt: text, messages or options. May be repeated; the parts keep their order. In a path, * stands for each item of a list, which gives an example per item."`
@@ -102,7 +102,7 @@ func (c *initCommand) writeStarter(a *app) error {
 		File: c.File, Model: c.Model, Data: c.Data, Format: c.Format, ChatTemplate: c.ChatTemplate,
 		LoRA: c.LoRA, Replay: c.Replay, Rewards: c.Reward, Set: c.Set, Columns: c.columns(),
 		Tools: c.Tool, Environment: c.Environment, Episode: c.Episode, TrainVision: c.TrainVision,
-		Recipe: initconfig.RecipeOptions{Command: c.Command, GPUs: c.RecipeGPUs, Ignore: c.Ignore, Force: c.Force},
+		Recipe: initconfig.RecipeOptions{Command: c.Command, GPUs: c.RecipeGPUs, Ignore: c.Ignore, Force: c.Force, Output: a.err},
 	}, a.notef)
 	if err != nil {
 		return err

@@ -46,7 +46,7 @@ func newDraft(o Options) *draft {
 func (dr *draft) discard() {
 	dr.Close()
 	if dr.imported != nil {
-		dr.imported.restoreFiles()
+		dr.imported.finishFiles(true)
 	}
 }
 

@@ -73,6 +73,9 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		return nil, err
 	}
 	advisor{dr}.noteConfig()
+	if dr.imported != nil && ctx.Err() == nil {
+		dr.imported.finishFiles(false)
+	}
 	return &Config{dr, measured}, ctx.Err()
 }
 

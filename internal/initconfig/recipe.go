@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,9 +15,11 @@ import (
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/initconfig/recipe"
+	"github.com/gofsdp/gofsdp/internal/initconfig/script"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
@@ -27,16 +30,19 @@ type RecipeOptions struct {
 	Command []string
 	GPUs    int
 	Ignore  []string
-	Force   bool // the files beside the config may be overwritten
+	Force   bool      // the files beside the config may be overwritten
+	Output  io.Writer // receives that of a script
 }
 
 // imported is the state of an import.
 type imported struct {
 	*recipe.Job
-	flags    Options         // as the user gave them
-	words    []string        // the command without credentials
-	userKeys map[string]bool // those of --set
-	replaced map[string][]byte
+	flags     Options         // as the user gave them
+	words     []string        // the command without credentials
+	userKeys  map[string]bool // those of --set
+	replaced  map[string][]byte
+	wroteRows bool
+	oldRows   string // where the rows of an earlier import wait, or ""
 }
 
 // importRecipe translates the command of the options. It completes the options, and returns the model.
@@ -69,10 +75,12 @@ func (db draftBuilder) importRecipe(ctx context.Context, log func(string, ...any
 	given.CacheDir = given.Set["data.cache_dir"]
 	given.NamesRewards = given.NamesRewards || db.imported.userKeys["train.grpo.rewards"]
 	given.NamesTools = o.Tools != nil || o.Environment != "" || o.Episode != "" || db.imported.userKeys["train.grpo.tools"]
-	r, err := recipe.Read(given)
+	given.Log, given.Output = log, o.Recipe.Output
+	r, err := recipe.Read(ctx, given)
 	if err != nil {
 		return nil, err
 	}
+	defer r.Close()
 	name, base := r.ModelName()
 	if name == "" {
 		return nil, r.Refusals(errors.New("the recipe names no model; pass it with --model"))
@@ -119,11 +127,46 @@ func (i *imported) writeFiles(force bool) error {
 		}
 		i.replaced[path] = old
 	}
-	return nil
+	if i.RowsDir == "" {
+		return nil
+	}
+	return i.writeRows(force)
 }
 
-// restoreFiles undoes writeFiles after an error, which matters more than its own.
-func (i *imported) restoreFiles() {
+// writeRows copies a script's rows beside the config. It replaces only a directory that an import wrote.
+func (i *imported) writeRows(force bool) error {
+	dir := i.RowsDir
+	if hfcache.Exists(dir) {
+		entries, err := os.ReadDir(dir)
+		if err != nil || slices.ContainsFunc(entries, func(e os.DirEntry) bool {
+			return !slices.Contains([]string{script.TrainFile, script.ValidationFile, script.ImageFolder}, e.Name())
+		}) {
+			return fmt.Errorf("%s exists already, and init did not write it; name another config", dir)
+		} else if !force {
+			return fmt.Errorf("%s exists already; name another config, or add --force", dir)
+		}
+		old := fmt.Sprint(dir, ".old-", os.Getpid())
+		if err := os.Rename(dir, old); err != nil {
+			return err
+		}
+		i.oldRows = old
+	}
+	i.wroteRows = true
+	return os.CopyFS(dir, os.DirFS(i.RowsFrom))
+}
+
+// finishFiles undoes writeFiles if init has failed, and otherwise removes what that replaced. Its own errors matter less.
+func (i *imported) finishFiles(failed bool) {
+	if !failed {
+		_ = os.RemoveAll(i.oldRows)
+		return
+	}
+	if i.wroteRows {
+		_ = os.RemoveAll(i.RowsDir)
+	}
+	if i.oldRows != "" {
+		_ = os.Rename(i.oldRows, i.RowsDir)
+	}
 	for path, old := range i.replaced {
 		if old == nil {
 			_ = os.Remove(path)

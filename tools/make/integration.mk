@@ -149,6 +149,12 @@ test-trl: need-go need-cc .venv/model/ready .venv/trl/ready $(FULL_MODELS) ## Co
 test-agents: need-go need-cc .venv/agents/ready ## Train agents of seven frameworks (network once, Python)
 	FULL=1 GOFSDP_AGENTS_BIN=$(CURDIR)/.venv/agents/bin $(GO_TEST) -count=1 -run AgentFrameworks ./internal/train
 
+.venv/trl-0.12/ready .venv/trl-0.22/ready: PIP_INSTALL := --no-deps --no-compile
+
+.PHONY: test-scripts
+test-scripts: need-go need-cc $(patsubst %,.venv/%/ready,model trl pixels $(if $(FULL),trl-0.22 trl-0.12)) ## Compare init's imports of Python scripts with their trainers (network once, Python, 6 GB)
+	GOFSDP_TRAINERS=$(CURDIR)/.venv $(GO_TEST) -count=1 -timeout=30m -run '^TestScript' ./internal/initconfig/recipe $(ARGS)
+
 GOFSDP_GITHUB ?= https://raw.githubusercontent.com/{owner}/{name}
 
 .PHONY: test-recipes

@@ -82,7 +82,11 @@ def read_parts(model: Any) -> Record:
 def read_preferences(trainer: Any) -> Record:
     loss = getattr(trainer, "loss_types", None) or getattr(trainer, "loss_type", "orpo")
     loss = loss[0] if isinstance(loss, list) else loss
-    weights = [getattr(trainer, "ftx_gamma", 0), getattr(trainer, "cpo_alpha", 0), getattr(trainer.args, "rpo_alpha", 0)]
+    weights = [
+        getattr(trainer, "ftx_gamma", 0),
+        getattr(trainer, "cpo_alpha", 0),
+        getattr(trainer.args, "rpo_alpha", 0),
+    ]
     settings = {"train.dpo.beta": trainer.beta, "train.dpo.loss_type": loss}
     if loss == "simpo":
         settings["train.dpo.simpo_gamma"] = trainer.simpo_gamma
@@ -170,7 +174,10 @@ def install_step_hooks(record: Record) -> None:
         record.update(loss=float(logs["loss"]), norm=float(logs["grad_norm"]))
         raise Recorded
 
-    for owner, name, hook in ((transformers.Trainer, "get_batch_samples", wrapped_samples), (CallbackHandler, "on_log", log)):
+    for owner, name, hook in (
+        (transformers.Trainer, "get_batch_samples", wrapped_samples),
+        (CallbackHandler, "on_log", log),
+    ):
         setattr(owner, name, hook)
 
 

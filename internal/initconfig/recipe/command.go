@@ -3,7 +3,9 @@ package recipe
 import (
 	"errors"
 	"fmt"
+	"os/exec"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -11,6 +13,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/initconfig/script"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // command is a trainer's command line, split at its program.
@@ -18,6 +22,8 @@ type command struct {
 	env      map[string]string // from leading NAME=VALUE words
 	launcher string            // torchrun, accelerate or deepspeed; "" for none
 	launch   map[string]string // the launcher's flags, without dashes and with underscores
+
+	script *script.Command // nil unless the program is the user's own; it then decides the importer
 
 	trainer      *trainerkeys.Trainer
 	importer     importer
@@ -31,9 +37,11 @@ var python = lazyregexp.New(`^python[\d.]*$`)
 
 // switches are the launchers' flags that take no value.
 var switches = strings.Fields("standalone no_python run_path multi_gpu cpu tpu use_deepspeed use_fsdp use_megatron_lm same_network " +
-	"debug quiet q no_ssh no_local_rank no_ssh_check force_multi bind_cores_to_rank use_env u B O s S E no_wait no_sync frozen active")
+	"debug quiet q no_ssh no_local_rank no_ssh_check force_multi bind_cores_to_rank use_env u B O s S E no_wait no_sync frozen active " +
+	"no_project isolated locked offline no_dev all_extras no_cache I")
 
 const knownCommands = `init reads these commands:
+  python SCRIPT.py ARGUMENTS, or NOTEBOOK.ipynb  (TRL or transformers' Trainer)
   llamafactory-cli train RECIPE.yaml
   swift sft|rlhf ARGUMENTS
   trl sft|dpo|grpo ARGUMENTS
@@ -44,8 +52,9 @@ docs/migrating.md shows how to port other recipes`
 // parseCommand skips variables and launchers, and recognizes the program.
 func parseCommand(words []string) (command, error) {
 	c := command{env: map[string]string{}, launch: map[string]string{}}
+	var own script.Command
 	for len(words) > 0 {
-		name := path.Base(words[0])
+		word, name := words[0], path.Base(words[0])
 		switch match := assignment.FindStringSubmatch(words[0]); {
 		case match != nil:
 			c.env[match[1]], words = match[2], words[1:]
@@ -53,10 +62,19 @@ func parseCommand(words []string) (command, error) {
 			words = words[1:]
 		case name == "ray" && slices.Contains(words, "--"): // ray job submit
 			words = words[slices.Index(words, "--")+1:]
-		case python.MatchString(name) || name == "srun":
+		case name == "srun":
 			words = readLauncherFlags(words[1:], map[string]string{})
+		case python.MatchString(name):
+			flags := map[string]string{}
+			own.Python, words = words[0], readLauncherFlags(words[1:], flags)
+			_, own.IsModule = flags["m"]
 		case name == "uv" && len(words) > 1 && words[1] == "run":
-			words = readLauncherFlags(words[2:], map[string]string{})
+			flags := map[string]string{}
+			rest := readLauncherFlags(words[2:], flags)
+			own.UV, words = words[:len(words)-len(rest)], rest
+			if _, own.IsModule = flags["m"]; own.IsModule {
+				own.UV = own.UV[:len(own.UV)-1]
+			}
 		case name == "torchrun" || name == "torch.distributed.run" || name == "torch.distributed.launch":
 			c.launcher, words = "torchrun", readLauncherFlags(words[1:], c.launch)
 		case name == "deepspeed":
@@ -64,10 +82,26 @@ func parseCommand(words []string) (command, error) {
 		case name == "accelerate" && len(words) > 1 && words[1] == "launch":
 			c.launcher, words = name, readLauncherFlags(words[2:], c.launch)
 		default:
-			return c, c.recognize(words[0], words[1:])
+			if c.launcher != "" {
+				_, own.IsModule = c.launch["m"]
+			}
+			own.Program = word
+			return c, c.recognize(own, words[1:])
+		}
+		if c.launcher != "" && own.Python == "" && own.UV == nil {
+			own.Python = pythonOfLauncher(word)
 		}
 	}
 	return c, errors.New("no trainer's command follows the --\n" + knownCommands)
+}
+
+// pythonOfLauncher returns the interpreter of the environment that has a launcher, or "".
+func pythonOfLauncher(launcher string) string {
+	file, err := exec.LookPath(launcher)
+	if beside := filepath.Join(filepath.Dir(file), "python"); err == nil && hfcache.Exists(beside) {
+		return beside
+	}
+	return ""
 }
 
 // readLauncherFlags returns the words from the script or module on.
@@ -76,6 +110,7 @@ func readLauncherFlags(words []string, flags map[string]string) []string {
 		name, value, hasValue := strings.Cut(strings.TrimLeft(words[0], "-"), "=")
 		name, words = strings.ReplaceAll(name, "-", "_"), words[1:]
 		if name == "m" || name == "module" {
+			flags["m"] = ""
 			break
 		}
 		if !hasValue && !slices.Contains(switches, name) && len(words) > 0 && !strings.HasPrefix(words[0], "--") {
@@ -102,7 +137,8 @@ func expandAbbreviation(name string) string {
 }
 
 // recognize sets the trainer for a program, which is a command, a module or a script.
-func (c *command) recognize(program string, args []string) error {
+func (c *command) recognize(own script.Command, args []string) error {
+	program := own.Program
 	module := "." + strings.ReplaceAll(strings.TrimSuffix(program, ".py"), "/", ".")
 	is := func(names ...string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(module, "."+name) })
@@ -129,6 +165,11 @@ func (c *command) recognize(program string, args []string) error {
 		c.trainer, c.importer, c.interpolates = trainerkeys.Verl, verl{}, true
 	case is("verl.trainer.main"):
 		c.trainer, c.importer, c.interpolates = trainerkeys.EasyR1, easyR1{}, true
+	case (isScript || own.IsModule || strings.HasSuffix(program, ".ipynb")) && !isOtherTrainer(program, args):
+		if own.Python == "" && own.UV == nil {
+			own.Python = "python3"
+		}
+		c.trainer, c.script = trainerkeys.TRL, &own
 	default:
 		return unknownProgram(program, args)
 	}
@@ -151,23 +192,23 @@ func isConfigFile(word string) bool {
 	return !strings.HasPrefix(word, "-") && slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(word))
 }
 
+// isOtherTrainer reports whether a program belongs to a trainer that has no importer.
+func isOtherTrainer(program string, args []string) bool {
+	name := path.Base(program)
+	return strings.Contains(program, "openrlhf") || name == "axolotl" || name == "megatron" || strings.Contains(program, "axolotl.") ||
+		strings.HasPrefix(program, "verl.") || strings.HasPrefix(program, "recipe.") || slices.Contains(args, "--hf-checkpoint")
+}
+
 func unknownProgram(program string, args []string) error {
 	name := path.Base(program)
 	switch {
 	case slices.Contains([]string{"bash", "sh", "zsh", "sbatch", "source"}, name) || strings.HasSuffix(name, ".sh"):
-		return errors.New("init runs no script; in a copy of the script, put this before the trainer's command, and run that copy:\n" +
+		return errors.New("init runs no shell script; in a copy of the script, put this before the trainer's command, and run that copy:\n" +
 			"  gofsdp init run.yaml --\nyour shell then fills in its variables")
 	case isConfigFile(program):
 		return fmt.Errorf("%s is a file; put the trainer's command before it\n%s", text.ShellJoin(program), knownCommands)
-	case strings.Contains(program, "openrlhf") || name == "axolotl" || name == "megatron" || strings.Contains(program, "axolotl.") ||
-		strings.HasPrefix(program, "verl.") || strings.HasPrefix(program, "recipe.") || slices.Contains(args, "--hf-checkpoint"):
+	case isOtherTrainer(program, args):
 		return fmt.Errorf("%.80s has its own keys and defaults, and no importer\n%s", program, knownCommands)
-	case strings.HasSuffix(name, ".py"):
-		return fmt.Errorf("init runs no script, and cannot tell what %s does with its arguments\n"+
-			"if it uses TRL's trainers, save its rows in a file, and write the arguments of its SFTConfig and LoraConfig as flags:\n"+
-			"  gofsdp init run.yaml --recipe-gpus 1 --data rows.jsonl -- trl sft --model_name_or_path Qwen/Qwen3-0.6B "+
-			"--learning_rate 2e-4 --per_device_train_batch_size 4 --use_peft --lora_r 16 --lora_alpha 32 --lora_dropout 0\n"+
-			"trl dpo and trl grpo take those of DPOConfig and GRPOConfig; docs/migrating/trl.md has the details", text.ShellJoin(program))
 	}
 	return fmt.Errorf("%.80q is not a trainer that init knows\n%s", program, knownCommands)
 }
@@ -189,6 +230,7 @@ func (r *Recipe) Words() (words []string) {
 		switch {
 		case dropsValue && !isFlag:
 			dropsValue = false
+		case redact.HasCredential(word) && !isFlag && !hasValue:
 		case (hasValue || isFlag) && isSecret(name, value) && !r.isPlainSetting(name, value):
 			dropsValue = !hasValue
 		default:

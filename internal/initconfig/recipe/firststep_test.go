@@ -109,6 +109,24 @@ func (s *firstStep) Step(r record.StepReport) error {
 // Evaluated implements train.Reporter.
 func (*firstStep) Evaluated(int, train.Evaluation) error { return nil }
 
+// trainFirstStep also returns the run's number of steps.
+func trainFirstStep(t *testing.T, cfg imported) (got firstStep, steps int) {
+	t.Helper()
+	cfg.Train.Precision = "f32"
+	dev, err := cpu.New(cpu.Options{Threads: 1})
+	must(t, err)
+	defer dev.Close()
+	work := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}
+	r, err := train.Check(t.Context(), work, train.RankEnv{}, dev.Info(), t.Logf)
+	must(t, err)
+	defer r.Close()
+	must(t, r.Start(train.RankEnv{}, dev))
+	if _, err := r.Train(t.Context(), &got); !errors.Is(err, errFirstStep) {
+		t.Fatal(err)
+	}
+	return got, r.Steps()
+}
+
 func TestImportsMatchRecordedFirstSteps(t *testing.T) {
 	testtier.Long(t)
 	records := map[string][]firstStep{}
@@ -122,19 +140,8 @@ func TestImportsMatchRecordedFirstSteps(t *testing.T) {
 			t.Run(fmt.Sprint(trainer, i), func(t *testing.T) {
 				cfg, err := importCommand(t, command, onGPUs(1))
 				must(t, err)
-				cfg.Train.Precision = "f32"
-				dev, err := cpu.New(cpu.Options{Threads: 1})
-				must(t, err)
-				defer dev.Close()
-				work := train.Work{Model: cfg.Model, Data: cfg.Data, Train: cfg.Train}
-				r, err := train.Check(t.Context(), work, train.RankEnv{}, dev.Info(), t.Logf)
-				must(t, err)
-				must(t, r.Start(train.RankEnv{}, dev))
-				defer r.Close()
-				got := firstStep{Command: command}
-				if _, err := r.Train(t.Context(), &got); !errors.Is(err, errFirstStep) {
-					t.Fatal(err)
-				}
+				got, _ := trainFirstStep(t, cfg)
+				got.Command = command
 				records[trainer][i].compare(t, got)
 			})
 		}

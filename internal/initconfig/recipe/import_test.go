@@ -110,7 +110,7 @@ func TestRefusals(t *testing.T) {
 	writeFile(t, "own.json", `{"train_batch_size": 64, "optimizer": {"type": "Lamb"}, "scheduler": {"type": "WarmupLR"}}`)
 	for command, text := range map[string]string{
 		"bash train.sh":                             "in a copy of the script",
-		"python train.py --lr 1":                    "-- trl sft --model_name_or_path",
+		"python train.py --lr 1":                    "open train.py: no such file",
 		"python -m openrlhf.cli.train_ppo_ray":      "no importer",
 		"swift pt --model Qwen2.5-tiny":             `command "pt" is not imported`,
 		factory + "--stage kto":                     `stage: "kto" is not supported`,

@@ -27,6 +27,8 @@ type Job struct {
 	RewardsOrigin string
 	Settings      []Setting
 	Files         map[string]string // to write beside the config, by path
+	// RowsFrom is the temporary directory of a script's rows, which Settings expect in RowsDir. Both are empty otherwise.
+	RowsFrom, RowsDir string
 
 	recipe      *Recipe
 	batch       string // how the batch is computed
@@ -69,8 +71,11 @@ func (r *Recipe) carry(key string, value any, from ...string) { r.set(key, value
 
 // origin names those of the keys that the recipe gives, or else the default of the first.
 func (r *Recipe) origin(keys ...string) string {
-	if given := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !r.has(key) }); len(given) > 0 {
+	if given := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !r.has(key) || r.defaulted[key] }); len(given) > 0 {
 		return "from " + strings.Join(given, ", ")
+	}
+	if r.result != nil && !r.defaulted[keys[0]] {
+		return "from the script's " + keys[0]
 	}
 	return fmt.Sprintf("%s's default for %s", r.trainer.Name, keys[0])
 }
@@ -109,7 +114,7 @@ func (r *Recipe) differs(key, format string, args ...any) {
 func (j *Job) Schedule(train, heldOut, packs int) error {
 	rows := train
 	if j.limit.packs {
-		rows, j.estimated = packs, true
+		rows, j.estimated = packs, j.recipe.result == nil
 	} else if share := j.number("data.holdout"); share > 0 && j.value("data.validation") == "" {
 		rows = train + heldOut - roundUp(share*float64(train+heldOut)) // the trainer holds out an exact share
 	}
@@ -161,7 +166,11 @@ func (d difference) String() string {
 func (j *Job) Report(steps int) string {
 	r := j.recipe
 	var b strings.Builder
-	fmt.Fprintf(&b, "recipe: read as %s, whose defaults fill in the keys that it leaves out\n", r.trainer)
+	if r.result != nil {
+		fmt.Fprintf(&b, "recipe: the script's %s, on %s\n", r.result.Job.Trainer, r.result.Libraries())
+	} else {
+		fmt.Fprintf(&b, "recipe: read as %s, whose defaults fill in the keys that it leaves out\n", r.trainer)
+	}
 	about := ""
 	if j.estimated {
 		about = "about "
@@ -176,6 +185,9 @@ func (j *Job) Report(steps int) string {
 	if unused := r.unusedKeys(); unused != nil {
 		b.WriteString(text.Safef("  no effect: %s", strings.Join(unused, ", ")) + "\n")
 	}
+	if j.RowsDir != "" {
+		fmt.Fprintf(&b, "  also wrote: %s\n", text.ShellJoin(j.RowsDir))
+	}
 	for _, path := range slices.Sorted(maps.Keys(j.Files)) {
 		fmt.Fprintf(&b, "  also wrote: %s\n", text.ShellJoin(path))
 	}
@@ -188,7 +200,7 @@ func (r *Recipe) unusedKeys() (keys []string) {
 		isNamed := slices.ContainsFunc(r.job.differences, func(d difference) bool { return slices.Contains(d.keys, name) })
 		key := r.entry(name)
 		isCarried := r.used[name] && key != nil && (key.Outcome == trainerkeys.Copied || key.Outcome == trainerkeys.Carried)
-		if !isCarried && !isNamed && !r.accepted[name] {
+		if !isCarried && !isNamed && !r.accepted[name] && !r.defaulted[name] {
 			keys = append(keys, name)
 		}
 	}

@@ -12,11 +12,12 @@ import (
 
 // lengthLimit is what a recipe does with long rows.
 type lengthLimit struct {
-	key    string
-	tokens int    // of an example, of a pair's longer side, or of GRPO's prompt; 0 for no limit
-	drops  bool   // longer rows are left out
-	cuts   string // otherwise, what the trainer does with them; "" if it cuts their end, as gofsdp does
-	packs  bool   // a batch counts sequences of this many tokens
+	key     string
+	tokens  int    // of an example, of a pair's longer side, or of GRPO's prompt; 0 for no limit
+	longest int    // of all rows, if a script has counted it
+	drops   bool   // longer rows are left out
+	cuts    string // otherwise, what the trainer does with them; "" if it cuts their end, as gofsdp does
+	packs   bool   // a batch counts sequences of this many tokens
 }
 
 const (
@@ -39,7 +40,9 @@ func (j *Job) FitExamples(d *data.Data, sampled bool) {
 	r, limit := j.recipe, j.limit
 	lengths := slices.AppendSeq(slices.Collect(d.Train.Lengths()), d.HeldOut.Lengths())
 	most, longest := r.model.Config.MaxPositions, int(slices.Max(append(lengths, 0)))
-	if sampled {
+	if limit.longest > 0 {
+		longest, sampled = limit.longest, false
+	} else if sampled {
 		longest = cmp.Or(2*limit.tokens, 2*longest)
 	}
 	tokens := min(cmp.Or(limit.tokens, most), most)
@@ -59,6 +62,8 @@ func (j *Job) FitExamples(d *data.Data, sampled bool) {
 		}
 	}
 	switch fitting := divideUp(longest, lengthUnit) * lengthUnit; {
+	case limit.longest > 0 && !limit.packs:
+		r.set(lengthKey, min(fitting, most), "holds the longest of the script's rows")
 	case fitting < tokens && !limit.packs && limit.tokens > 0:
 		r.set(lengthKey, fitting, fmt.Sprintf("holds the longest row, and is faster than the recipe's %s of %d", limit.key, limit.tokens))
 	case fitting < tokens && !limit.packs:

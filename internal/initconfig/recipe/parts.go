@@ -124,15 +124,21 @@ var modulePrefix = lazyregexp.New(`^(model\.)?(language_model\.)?`)
 
 // addParts appends to train.freeze or train.unfreeze. It takes names as transformers or our own patterns have them.
 func (r *Recipe) addParts(ours, key string, names ...string) {
-	if names == nil {
+	var patterns []string
+	for _, name := range names {
+		patterns = append(patterns, cmp.Or(strings.Trim(modulePrefix.ReplaceAllString(name+".", ""), "."), "decoder"))
+	}
+	r.setParts(ours, key, patterns)
+}
+
+// setParts is addParts for our own patterns.
+func (r *Recipe) setParts(ours, key string, patterns []string) {
+	if patterns == nil {
 		return
 	}
-	parts := parseInline(cmp.Or(r.job.value(ours), "[]")).strings()
-	for _, name := range names {
-		parts = append(parts, cmp.Or(strings.Trim(modulePrefix.ReplaceAllString(name+".", ""), "."), "decoder"))
-	}
+	parts := append(parseInline(cmp.Or(r.job.value(ours), "[]")).strings(), patterns...)
 	r.carry(ours, parts, key)
-	isEmbedding := func(part string) bool { return part == "lm_head" || part == "embed_tokens" }
+	isEmbedding := func(part string) bool { return part == "lm_head" || strings.HasSuffix(part, "embed_tokens") }
 	if ours == "train.unfreeze" && r.is(trainerkeys.LoRA) && r.model.Config.Tied && slices.ContainsFunc(parts, isEmbedding) {
 		r.differs(key, "the embedding and the head stay tied, so both are trained, whereas PEFT trains a copy of each that is named")
 	}

@@ -154,7 +154,7 @@ var recordedSettings = strings.Fields("train.lr train.schedule train.warmup trai
 
 func (p publicRecipe) importFetched(t *testing.T, words []string) publicResult {
 	t.Setenv("PATH", t.TempDir()) // without Python, init runs none of the fetched rewards
-	r, err := recipe.Read(recipe.Options{Command: words, Getenv: os.Getenv})
+	r, err := recipe.Read(t.Context(), recipe.Options{Command: words, Getenv: os.Getenv})
 	must(t, err)
 	trainer, objective, keys := r.Given()
 	result := publicResult{Recipe: p.String(), Commit: p.Commit, Trainer: trainer.String(), Objective: objective}

@@ -1,5 +1,5 @@
 // Package recipe translates another trainer's command into the settings of gofsdp init. It reads the command's words
-// and the files that they name, and runs neither the trainer nor a script.
+// and the files that they name, and runs no trainer. A Python script is run up to its training, by package script.
 //
 // [Read] finds the trainer and its keys, and [Recipe.Translate] gives each key the outcome that config/trainerkeys
 // lists. The length of a sequence and the number of steps depend on the tokenized rows, so init asks the [Job] for
@@ -11,12 +11,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/initconfig/script"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -38,6 +40,9 @@ type Options struct {
 	ChatTemplate string
 	Format       string
 	CacheDir     string
+
+	Log    func(string, ...any)
+	Output io.Writer // receives that of a script
 }
 
 // Model is the model that is trained, without its weights.
@@ -62,6 +67,9 @@ type Recipe struct {
 	replaced map[string]bool // the keys whose effect a flag of init replaces
 	problems []problem
 
+	result    *script.Result  // nil unless the command is a script
+	defaulted map[string]bool // the keys of values that a script has left at their defaults
+
 	model    Model
 	datasets []*dataset
 	heldOut  []*dataset
@@ -83,11 +91,12 @@ type importer interface {
 // problem keeps init from writing a config. Unless it is fatal, --ignore accepts it.
 type problem struct {
 	key, text string
+	place     string // FILE:LINE, if it is not that of the key's value
 	fatal     bool
 }
 
-// Read finds the trainer that a command starts, and reads its keys.
-func Read(o Options) (*Recipe, error) {
+// Read finds the trainer that a command starts, and reads its keys. The caller closes the result.
+func Read(ctx context.Context, o Options) (*Recipe, error) {
 	c, err := parseCommand(o.Command)
 	if err != nil {
 		return nil, err
@@ -97,12 +106,22 @@ func Read(o Options) (*Recipe, error) {
 		values: map[string]*value{}, used: map[string]bool{}, accepted: map[string]bool{}, replaced: map[string]bool{},
 	}
 	r.job = &Job{recipe: r, Files: map[string]string{}}
-	if err := r.importer.readKeys(r, c.args); err != nil {
+	if c.script != nil {
+		err = r.runScript(ctx)
+	}
+	if err == nil {
+		err = r.importer.readKeys(r, c.args)
+	}
+	if err != nil {
+		r.Close()
 		return nil, err
 	}
 	r.scopes = []trainerkeys.Scope{r.importer.objective(r)}
 	return r, nil
 }
+
+// Close removes the temporary files of a script.
+func (r *Recipe) Close() { r.result.Close() }
 
 // ModelName returns the value of the key model, and if that is the recipe's adapter, its base. It is empty if
 // neither the recipe nor --model names one.
@@ -249,7 +268,9 @@ func (r *Recipe) refusal() error {
 	var flags []string
 	for _, p := range r.problems {
 		place := ""
-		if v := r.values[p.key]; v != nil && v.place != "" {
+		if p.place != "" {
+			place = p.place + ": "
+		} else if v := r.values[p.key]; v != nil && v.place != "" {
 			place = v.place + ": "
 		}
 		lines = append(lines, text.Safef("  %s%s: ", place, p.key)+p.text)

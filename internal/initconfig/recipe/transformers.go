@@ -127,6 +127,11 @@ func (r *Recipe) dropUnusedStops() {
 func (r *Recipe) carrySteps(epochs float64, steps, perEpoch int) {
 	j := r.job
 	j.steps = roundUp(epochs * float64(perEpoch))
+	isCountedOtherwise := false
+	if r.result != nil && r.result.Job.Steps > 0 {
+		isCountedOtherwise = j.steps != r.result.Job.Steps && !j.limit.packs
+		j.steps = r.result.Job.Steps
+	}
 	_, givesEpochs := r.options.Set["train.epochs"]
 	switch {
 	case perEpoch == 0:
@@ -136,6 +141,8 @@ func (r *Recipe) carrySteps(epochs float64, steps, perEpoch int) {
 	case steps > 0:
 		j.steps = steps
 		r.carry("train.steps", steps, "max_steps")
+	case isCountedOtherwise:
+		r.set("train.steps", j.steps, fmt.Sprintf("%s: %g epochs, as %s counts them", r.origin("num_train_epochs"), epochs, r.trainer))
 	case epochs == math.Trunc(epochs) && !r.is(trainerkeys.GRPO) && !r.flag("dataloader_drop_last"):
 		r.carry("train.epochs", int(epochs), "num_train_epochs")
 	default:
@@ -188,6 +195,9 @@ func (r *Recipe) carryExampleBatch(b batch) func(rows int) int {
 // (accepts_loss_kwargs), and so average each micro-batch by itself. ms-swift computes the loss itself.
 func (r *Recipe) carryLossMean(b batch) {
 	perMicroBatch := r.model.HasVision && !strings.HasPrefix(r.model.Config.Family, visionfamily.Qwen2VL) && r.trainer != trainerkeys.Swift
+	if r.result != nil {
+		perMicroBatch = r.result.Job.MeanPerMicroBatch
+	}
 	switch {
 	case !r.is(trainerkeys.SFT) || !perMicroBatch || b.size() == b.perDevice:
 	case b.perDevice == 1 && !r.job.limit.packs:

@@ -68,7 +68,8 @@ func (t trl) translate(ctx context.Context, r *Recipe) {
 		r.differs(key, "there is no load-balancing loss, whereas TRL adds one with the coefficient of the model's config.json")
 	}
 	if r.is(trainerkeys.GRPO) {
-		t.carryGRPO(r)
+		t.carryGRPOArguments(r)
+		t.carryRewards(r)
 	}
 	r.carryPrecision(r.isSet("bf16") && !r.flag("bf16") && r.text("dtype") == "float32", r.flag("fp16"), "bf16")
 	r.carryTraining(r.readBatch(), evaluation)
@@ -253,7 +254,7 @@ func (trl) carryParts(r *Recipe) {
 	r.carryVision(vision)
 }
 
-func (t trl) carryGRPO(r *Recipe) {
+func (trl) carryGRPOArguments(r *Recipe) {
 	const key = "chat_template_kwargs"
 	arguments := r.mapping(key)
 	for i := 0; arguments != nil && i < len(arguments.names); i++ {
@@ -266,5 +267,4 @@ func (t trl) carryGRPO(r *Recipe) {
 	if r.job.number("train.grpo.beta") > 0 && !r.flag("use_bias_correction_kl") {
 		r.noteKLRatio("use_bias_correction_kl")
 	}
-	t.carryRewards(r)
 }

@@ -1,0 +1,280 @@
+package recipe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/config/trainerkeys"
+	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/initconfig/script"
+)
+
+// pythonScript imports the job that a script's trainer holds at train(). Its arguments follow TRL's table.
+type pythonScript struct{ *script.Job }
+
+// runScript runs the script of the command, and makes its job the recipe's.
+func (r *Recipe) runScript(ctx context.Context) (err error) {
+	o, c := r.options, r.command.script
+	if o.Data != nil || o.NamesColumns {
+		return errors.New("--data and the flags for columns: the script decides which rows are trained, and how; change it there")
+	}
+	c.Env, c.Args = r.command.env, r.command.args
+	if r.command.launcher != "" || o.GPUs > 0 {
+		c.Processes, _ = r.gpus()
+		if len(r.problems) > 0 {
+			return r.refusal()
+		}
+	}
+	name := text.ShellJoin(c.Program)
+	o.Log("running %s until it calls train(); it gets no weights, and can neither save nor upload any", name)
+	if r.result, err = c.Run(ctx, o.Output); err != nil {
+		return err
+	}
+	job, table := r.result.Job, *trainerkeys.TRL
+	table.Version = r.result.Versions["trl"]
+	if table.Version == "" || job != nil && slices.Contains([]string{"Trainer", "Seq2SeqTrainer"}, job.Trainer) {
+		table.Name, table.Version = "transformers", r.result.Versions["transformers"]
+	}
+	r.trainer, r.importer = &table, pythonScript{job}
+	r.addFindings()
+	switch {
+	case r.result.Error != "":
+		failure := text.Safef("%s failed, so nothing was written: %s", name, redact.Text(r.result.Error))
+		return errors.Join(errors.New(failure+"\nit ran on "+r.result.Libraries()), r.refusal())
+	case job == nil:
+		return r.refusal()
+	}
+	return nil
+}
+
+// addFindings takes the script's refusals, except those whose advice the flags have followed.
+func (r *Recipe) addFindings() {
+	for _, f := range r.result.Refusals {
+		isTool := slices.Contains([]string{"tools", "environment_factory", "rollout_func"}, f.Key)
+		switch {
+		case f.Key == "reward_funcs" && r.options.NamesRewards:
+		case isTool && r.options.NamesTools:
+			r.differs(f.Key, "the code that init was given takes its place")
+		case !f.Fatal && slices.Contains(r.options.Ignore, f.Key):
+			r.accepted[f.Key] = true
+		default:
+			r.addProblem(problem{key: f.Key, text: text.Safef("%s", f.Text), place: f.Place, fatal: f.Fatal})
+		}
+	}
+	for _, f := range r.result.Differences {
+		r.differs(f.Key, "%s", f.Text)
+	}
+}
+
+// appliedArguments have made the model and the tokens, so nothing is left of them to carry.
+var appliedArguments = strings.Fields(`model_init_kwargs ref_model_init_kwargs dataset_kwargs dataset_text_field dataset_batch_size
+	chat_template_path eos_token packing packing_strategy assistant_only_loss completion_only_loss truncation_mode chars_per_token
+	num_of_sequences label_pad_token_id padding_value is_encoder_decoder model_adapter_name ref_adapter_name force_use_ref_model
+	use_logits_to_keep use_num_logits_to_keep use_liger_loss generate_during_eval wandb_log_unique_prompts`)
+
+func (s pythonScript) readKeys(r *Recipe, _ []string) error {
+	r.defaulted = map[string]bool{}
+	var aliases []script.Argument
+	for _, a := range s.Arguments {
+		isAlias := r.trainer.Current(a.Name) != a.Name && a.Name != "max_seq_length"
+		switch {
+		case slices.Contains(appliedArguments, a.Name), s.Objective == "dpo" && slices.Contains([]string{"tools", "max_prompt_length", "max_completion_length"}, a.Name):
+		case !a.Given && (isAlias || !r.knows(a.Name)):
+		case a.Name == "average_tokens_across_devices" && s.GPUs == 1:
+		case isAlias:
+			aliases = append(aliases, a)
+		default:
+			r.put(a.Name, parseInline(string(a.Value)))
+			r.defaulted[r.trainer.Current(a.Name)] = !a.Given
+		}
+	}
+	for _, a := range aliases { // they win over the default of the current name
+		r.put(a.Name, parseInline(string(a.Value)))
+		r.defaulted[r.trainer.Current(a.Name)] = false
+	}
+	if s.Objective == "grpo" { // what the releases before these keys did
+		for _, older := range [][2]string{{"loss_type", "grpo"}, {"use_bias_correction_kl", "false"}} {
+			if !r.has(older[0]) {
+				r.putDefault(older[0], older[1])
+			}
+		}
+	}
+	r.putDefault("model_revision", cmp.Or(s.Model.Revision, trainerkeys.Null))
+	return nil
+}
+
+// putDefault records a value that the script has not set.
+func (r *Recipe) putDefault(name string, v any) {
+	r.put(name, &value{text: fmt.Sprint(v)})
+	r.defaulted[name] = true
+}
+
+func (s pythonScript) objective(*Recipe) trainerkeys.Scope { return trainerkeys.Scope(s.Objective) }
+
+func (s pythonScript) modelName(r *Recipe) (base, adapter string) {
+	if s.Model.LoRA != nil {
+		adapter = relativePath(s.Model.LoRA.Continued)
+	}
+	return r.hubRevision(relativePath(s.Model.Name)), adapter
+}
+
+// relativePath shortens a path in the working directory, so that it is uploaded to a cluster.
+func relativePath(path string) string {
+	dir, _ := os.Getwd() // without it, the path stays
+	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
+		dir = resolved
+	}
+	if rest, err := filepath.Rel(dir, path); err == nil && filepath.IsAbs(path) && filepath.IsLocal(rest) {
+		return "./" + rest
+	}
+	return path
+}
+
+func (s pythonScript) translate(ctx context.Context, r *Recipe) {
+	r.differs("", "the script ran up to train() at %s; its later code, such as a second stage or an upload, did not run", s.Place)
+	s.carryTokenizer(r)
+	s.carryRows(ctx, r)
+	s.carryParts(r)
+	const key = "router_aux_loss_coef"
+	if r.model.Config.Experts.Count == 0 {
+		r.replaced[key] = true
+	} else if r.trainer.Name == trainerkeys.TRL.Name && r.has(key) && !r.isSet(key) {
+		r.differs(key, "there is no load-balancing loss, whereas TRL adds one with the coefficient of the model's config.json")
+	}
+	b := batch{perDevice: r.positive(perDeviceKey), accumulation: r.positive(accumulationKey), gpus: s.GPUs, source: "the script"}
+	if r.command.script.Processes > 0 {
+		_, b.source = r.gpus()
+	} else if s.GPUs == 1 {
+		b.source = "a command without a launcher"
+	}
+	if r.is(trainerkeys.GRPO) {
+		s.carryRewards(r)
+		trl{}.carryGRPOArguments(r)
+		if strings.HasPrefix(r.trainer.Version, "0.14.") { // its batch counts prompts
+			b.perDevice *= r.positive("num_generations")
+		}
+	}
+	r.carryPrecision(!r.flag("bf16") && s.Model.DType == "float32" && s.Model.Bits == 0, r.flag("fp16"), "bf16")
+	if s.Patience > 0 {
+		r.set("train.patience", s.Patience, "from EarlyStoppingCallback")
+	}
+	e := r.readEvaluation()
+	if trainerkeys.Equal(e.strategy, "no") {
+		e.strategy = "no"
+	}
+	r.carryTraining(b, e)
+}
+
+// carryTokenizer carries the script's new tokens and chat template, and rejects a model with another vocabulary.
+func (s pythonScript) carryTokenizer(r *Recipe) {
+	tok, size := r.model.Tokenizer, int32(r.model.Tokenizer.VocabSize())
+	all := map[int32]string{}
+	maps.Copy(all, s.Tokenizer.Sample)
+	maps.Copy(all, s.Tokenizer.Added)
+	var added []string
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		if _, isAdded := s.Tokenizer.Added[id]; isAdded && id == size+int32(len(added)) {
+			added = append(added, all[id])
+		} else if id >= size || string(tok.TokenBytes(id)) != all[id] {
+			r.fail("--model", "the script's tokenizer has %.40q as token %d, and that of %s does not; name a model with the same vocabulary",
+				all[id], id, r.model.Name)
+			return
+		}
+	}
+	r.carryNewTokens("add_tokens", added)
+	if rows := s.Model.Resized; rows > 0 && rows < r.model.Config.Vocab {
+		r.differs("resize_token_embeddings", "the model keeps its %d rows, of which the script removes %d unused ones",
+			r.model.Config.Vocab, r.model.Config.Vocab-rows)
+	}
+	own, err := chat.Load(tok.Dir())
+	if source := s.Tokenizer.Template; source != "" && r.options.ChatTemplate == "" && (err != nil || own.Source() != source) {
+		r.set("data.chat_template", r.writeFile("template.jinja", source), "the script's template; the export gets it")
+	}
+}
+
+// carryRows names the files that the script's rows become.
+func (s pythonScript) carryRows(ctx context.Context, r *Recipe) {
+	dir := r.options.Stem + "-rows"
+	r.job.RowsFrom, r.job.RowsDir = r.result.Rows, dir
+	if s.Rows.Train == 0 {
+		r.fail("train_dataset", "it has no row with a trained token")
+		return
+	}
+	r.datasets = []*dataset{{key: "train_dataset", path: script.TrainFile, rows: rowFacts{count: s.Rows.Train}}}
+	if s.Rows.Validation > 0 {
+		r.heldOut = []*dataset{{key: "eval_dataset", path: script.ValidationFile}}
+	}
+	for _, d := range r.allDatasets() {
+		name := d.path
+		if r.is(trainerkeys.GRPO) {
+			d.path = filepath.Join(r.result.Rows, name)
+			if err := r.survey(ctx, d); err != nil {
+				r.fail(d.key, "%v", err)
+			}
+			d.findImages(cmp.Or(d.filled("images"), d.filled("image")))
+			if d.rows.columns["prompt"].lists > 0 {
+				r.noteUnreadColumns(d, "chat_template_kwargs")
+			}
+		} else if s.Rows.Images.MaxPixels > 0 {
+			d.rows.images, d.layout.imageColumn = true, "images"
+		}
+		d.path = filepath.Join(dir, name)
+		if d.rows.images {
+			d.layout.imageRoot = filepath.Join(dir, script.ImageFolder)
+		}
+	}
+	r.carryDatasets()
+	s.carryImageLimits(r)
+	limit := lengthLimit{key: "max_length", longest: s.Rows.Longest, cuts: "trains them whole"}
+	switch {
+	case r.is(trainerkeys.GRPO):
+		r.set("data.template.chat", false, "text gets no chat template, as in TRL")
+		trl{}.carryLength(r)
+	case s.Rows.Packed:
+		r.differs("packing", "rows are packed in another way, so a step has somewhat other rows")
+		limit.packs, limit.tokens = true, cmp.Or(r.whole("max_length"), s.Rows.Longest)
+		fallthrough
+	default:
+		r.carryLimit(limit)
+	}
+}
+
+// carryImageLimits takes those of the script's image processor.
+func (s pythonScript) carryImageLimits(r *Recipe) {
+	p, tokenPixels, ok := r.imageProcessor()
+	if limits := s.Rows.Images; ok && limits.MaxPixels > 0 {
+		const origin = "as in the script's image processor"
+		r.set("data.images.max_tokens", max(limits.MaxPixels/tokenPixels, 1), origin)
+		if limits.MinPixels != p.MinPixels {
+			r.set("data.images.min_tokens", max(limits.MinPixels/tokenPixels, 1), origin)
+		}
+	} else {
+		r.carryPixels("", "")
+	}
+}
+
+func (s pythonScript) carryRewards(r *Recipe) {
+	const key = "reward_funcs"
+	r.carryRewardWeights()
+	if r.options.NamesRewards {
+		r.differs(key, "the rewards that init was given take their place")
+		return
+	}
+	if redact.HasCredential(s.RewardSource) {
+		r.fail(key, "they hold a credential, which init does not write to a file; read it from the environment instead")
+	}
+	file := r.writeFile(rewardsFile, s.RewardSource)
+	for _, name := range s.Rewards {
+		r.job.Rewards = append(r.job.Rewards, file+":"+name)
+	}
+	r.job.RewardsOrigin = "the script's " + key
+}

@@ -1,0 +1,277 @@
+package recipe_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/initconfig"
+	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
+)
+
+// releases are the environments of each release of TRL, in the order of the import path. PyTorch is in model.
+var releases = map[string][]string{
+	"1.20": {"trl", "pixels"},
+	"0.22": {"trl-0.22", "trl"},
+	"0.12": {"trl-0.12", "trl-0.22", "trl"},
+}
+
+// enterScripts is enterFixture with testdata's scripts, and with a release of TRL as python. It returns the path of first_step.py.
+func enterScripts(t *testing.T, release string) string {
+	environments := os.Getenv("GOFSDP_TRAINERS")
+	if environments == "" {
+		t.Skip("set GOFSDP_TRAINERS, or run make test-scripts")
+	}
+	var packages []string
+	for _, name := range releases[release] {
+		found, _ := filepath.Glob(filepath.Join(environments, name, "lib/*/site-packages"))
+		packages = append(packages, found...)
+	}
+	dir, err := os.Getwd()
+	must(t, err)
+	enterFixture(t)
+	writeUnevenRows(t)
+	if release == "0.12" { // its transformers reads no chat_template.jinja
+		const file = "Qwen2.5-tiny/tokenizer_config.json"
+		config, err := os.ReadFile(file)
+		must(t, err)
+		writeFile(t, file, `{"chat_template": `+toJSON(plainTemplate)+", "+string(config[1:]))
+	}
+	must(t, os.CopyFS(".", os.DirFS(filepath.Join(dir, "testdata/scripts"))))
+	for name, value := range map[string]string{
+		"PATH":       filepath.Join(environments, "model/bin") + ":" + os.Getenv("PATH"),
+		"PYTHONPATH": strings.Join(packages, ":"), "HF_HUB_DISABLE_TELEMETRY": "1", "OMP_NUM_THREADS": "1",
+	} {
+		t.Setenv(name, value)
+	}
+	return filepath.Join(dir, "../../../tools/recipes/first_step.py")
+}
+
+func importScript(t *testing.T, command string, ignore ...string) (imported, error) {
+	t.Helper()
+	return importCommand(t, command, initconfig.Options{Recipe: initconfig.RecipeOptions{Ignore: ignore, Output: t.Output()}})
+}
+
+// wantImport expects settings as KEY=VALUE, and lines of the report.
+func wantImport(t *testing.T, got imported, settings map[string]string, report ...string) {
+	t.Helper()
+	for key, want := range settings {
+		if got.value(key) != want {
+			t.Errorf("%s is %s, want %s", key, got.value(key), want)
+		}
+	}
+	for _, want := range report {
+		if !strings.Contains(got.report, want) {
+			t.Errorf("the report lacks %q", want)
+		}
+	}
+	if t.Failed() {
+		t.Log(got.report, got.yaml)
+	}
+}
+
+func writeAdapter(t *testing.T) {
+	run(t, exec.CommandContext(t.Context(), "python", "-c", `import peft, transformers
+model = transformers.AutoModelForCausalLM.from_pretrained("Qwen2.5-tiny", dtype="float32")
+peft.get_peft_model(model, peft.LoraConfig(r=2, target_modules="all-linear", init_lora_weights=False)).save_pretrained("adapter")
+import json; config = json.load(open("adapter/adapter_config.json")) | {"init_lora_weights": True}
+json.dump(config, open("adapter/adapter_config.json", "w"))`))
+}
+
+// Each script's first step has all of its rows, so that their order does not matter.
+func TestScriptsMatchTheirTrainers(t *testing.T) {
+	for _, c := range []struct{ release, command string }{
+		{"1.20", "sft.py --epochs 2"},
+		{"1.20", "labels.py"},
+		{"1.20", "dpo.py"},
+		{"1.20", "packed.py"},
+		{"1.20", "images.py"},
+		{"0.22", "sft.py --epochs 2.5"},
+		{"0.22", "labels.py"},
+		{"0.22", "dpo.py"},
+		{"0.12", "sft.py --epochs 2"},
+		{"0.12", "labels.py"},
+		{"0.12", "dpo.py"},
+	} {
+		t.Run(c.release+" "+c.command, func(t *testing.T) {
+			if c.release != "1.20" || c.command != "labels.py" {
+				testtier.Full(t)
+			}
+			recorder := enterScripts(t, c.release)
+			if c.command == "packed.py" {
+				writeAdapter(t)
+			}
+			cfg, err := importScript(t, "python "+c.command)
+			must(t, err)
+			wantImport(t, cfg, nil, "its later code, such as a second stage or an upload, did not run")
+			run(t, exec.CommandContext(t.Context(), "python", append([]string{recorder, "step.json"}, splitWords(c.command)...)...))
+			var want struct {
+				Loss, Norm float64
+				Steps      int
+			}
+			content, err := os.ReadFile("step.json")
+			must(t, errors.Join(err, json.Unmarshal(content, &want)))
+			got, steps := trainFirstStep(t, cfg)
+			t.Logf("loss %.5f, norm %.5f and %d steps; the trainer has %+v", got.Loss, got.Norm, steps, want)
+			tolerance := 1e-3
+			if strings.Contains(cfg.report, "first token in the loss's divisor") {
+				tolerance = 0.02 // a row has about 60 tokens
+			}
+			if !(math.Abs(got.Loss/want.Loss-1) < tolerance && math.Abs(got.Norm/want.Norm-1) < tolerance) || steps != want.Steps {
+				t.Error("they differ")
+			}
+		})
+	}
+}
+
+// wantNoSecret searches what init has written.
+func wantNoSecret(t *testing.T, got imported) {
+	t.Helper()
+	all := got.yaml + got.report
+	for _, dir := range []string{".", os.Getenv("HF_HOME")} {
+		must(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+			if err == nil && entry.Type().IsRegular() && (dir != "." || strings.HasPrefix(path, "run-")) {
+				content, _ := os.ReadFile(path)
+				all += string(content)
+			}
+			return err
+		}))
+	}
+	if strings.Contains(all, "planted") {
+		t.Error("a file or the report has a credential")
+	}
+}
+
+func TestScriptForGPUsGetsTheirJob(t *testing.T) {
+	for _, release := range []string{"1.20", "0.22"} {
+		t.Run(release, func(t *testing.T) {
+			testtier.Full(t)
+			enterScripts(t, release)
+			writeFile(t, "adapter/adapter_model.safetensors", "an earlier result")
+			got, err := importScript(t, "torchrun --nproc_per_node 2 gpu.py")
+			must(t, err)
+			wantImport(t, got, map[string]string{
+				"train.lora.base": "nf4", "train.lora.rank": "4", "train.lora.alpha": "8", "train.lora.targets": "[all-linear]",
+				"train.freeze": "[model.layers.0]", "train.batch": "4", "train.lr": "0.0003", "train.precision": "auto",
+				"train.new_tokens": "[<sum>]", "data.chat_template": "run-template.jinja",
+			}, "steps: 4 in the recipe, 4 here", "callbacks: Timer is not run", "which has weights and was kept")
+			wantNoSecret(t, got)
+			if _, err := os.Stat("uploaded"); err == nil {
+				t.Error("the script's finally block ran")
+			}
+			_, err = os.Stat("adapter/adapter_model.safetensors")
+			must(t, err)
+		})
+	}
+}
+
+func TestScriptRefusalsNameTheirLines(t *testing.T) {
+	enterScripts(t, "1.20")
+	source, err := os.ReadFile("refused.py")
+	must(t, err)
+	weights, err := os.ReadFile("Qwen2.5-tiny/model.safetensors")
+	must(t, err)
+	_, refusal := importScript(t, "python refused.py")
+	var got, want, keys []string
+	for _, match := range regexp.MustCompile(`(?m)^  (\S+:\d+: \w+):`).FindAllStringSubmatch(fmt.Sprint(refusal), -1) {
+		got = append(got, match[1])
+	}
+	for n, line := range strings.Split(string(source), "\n") {
+		if _, comment, ok := strings.Cut(line, "  # "); ok {
+			for key := range strings.SplitSeq(comment, ", ") {
+				want, keys = append(want, fmt.Sprintf("refused.py:%d: %s", n+1, key)), append(keys, key)
+			}
+		}
+	}
+	slices.Sort(want)
+	slices.Sort(got)
+	if !slices.Equal(slices.Compact(got), want) {
+		t.Errorf("want refusals at %q, got: %v", want, refusal)
+	}
+	after, err := os.ReadFile("Qwen2.5-tiny/model.safetensors")
+	if written, _ := filepath.Glob("run*"); err != nil || !slices.Equal(after, weights) || written != nil {
+		t.Errorf("the weights have changed, or init wrote %q: %v", written, err)
+	}
+	t.Run("ignored", func(t *testing.T) {
+		testtier.Full(t)
+		accepted, err := importScript(t, "python refused.py", keys...)
+		must(t, err)
+		wantImport(t, accepted, map[string]string{"train.lora.targets": "[v_proj]"}, "ignored: _get_train_sampler, callbacks,")
+	})
+}
+
+func TestScriptRewardsScoreAsTheOriginals(t *testing.T) {
+	for _, release := range []string{"1.20", "0.22"} {
+		t.Run(release, func(t *testing.T) {
+			testtier.Full(t)
+			enterScripts(t, release)
+			t.Setenv("JUDGE_API_KEY", "planted-key-0123")
+			got, err := importScript(t, "accelerate launch --num_processes 2 grpo.py --limit 7")
+			must(t, err)
+			wantImport(t, got, map[string]string{"train.grpo.prompts_per_step": "1", "train.grpo.num_generations": "4"},
+				"steps: 42 in the recipe, 42 here", "they read JUDGE_API_KEY from the environment")
+			wantNoSecret(t, got)
+			want := run(t, exec.CommandContext(t.Context(), "python", "grpo.py", "--limit", "7", "--scores"))
+			names := strings.ReplaceAll(strings.Join(got.Train.GRPO.Rewards, ", "), "run-rewards.py:", "")
+			written, err := os.ReadFile("run-rewards.py")
+			must(t, err)
+			program := fmt.Sprintf("%s\nimport helpers as h, json\nprint(json.dumps(h.scores([%s])))", written, names)
+			if scores := run(t, exec.CommandContext(t.Context(), "python", "-c", program)); !slices.Equal(scores, want) {
+				t.Errorf("the scores are %s, and the script's %s; the file:\n%s", scores, want, written)
+			}
+		})
+	}
+}
+
+// These scripts need no library, because none reaches a trainer.
+func TestScriptsThatSaveNoJob(t *testing.T) {
+	if _, err := exec.LookPath("python3"); err != nil {
+		t.Skip("needs python3")
+	}
+	t.Chdir(t.TempDir())
+	writeFile(t, "project/train.py", "import os, sys, sibling\nprint(__name__, sys.argv[1:], os.environ.get('WORLD_SIZE'), os.environ['A'])\n")
+	writeFile(t, "project/sibling.py", "")
+	writeFile(t, "sibling.py", "")
+	writeFile(t, "raises.py", "\nraise KeyError('rate')\n")
+	writeFile(t, "fast.py", "from unsloth import FastLanguageModel\n")
+	writeFile(t, "exits.py", "raise SystemExit(3)\n")
+	writeFile(t, "starts.py", "import os\nos.system('echo harmless')\nos.system('cd project && torchrun train.py')\n")
+	writeFile(t, "cells.ipynb", toJSON(object{"cells": []object{
+		{"cell_type": "code", "source": []string{"%%capture\n", "if True:\n", "    !touch shell \\\n", "      line\n", "%env A=b\n"}},
+		{"cell_type": "markdown", "source": "# Train"},
+		{"cell_type": "code", "source": "%%bash\ntouch shell"},
+		{"cell_type": "code", "source": "import os\nprint(os.environ['A'], 7\n% 4)\n1 / 0"},
+	}}))
+	const noTrainer = "it ended without calling a Trainer's train()\nit ran on python 3."
+	for command, want := range map[string][2]string{
+		"A=b python3 -u project/train.py --lr 1":                   {noTrainer, "__main__ ['--lr', '1'] None b"},
+		"A=b python3 -m project.train -m":                          {noTrainer, "__main__ ['-m'] None b"},
+		"A=b torchrun --nproc-per-node 4 -m project.train":         {noTrainer, "__main__ [] 4 b"},
+		"A=b accelerate launch --num_processes 2 project/train.py": {noTrainer, "__main__ [] 2 b"},
+		"accelerate launch project/train.py":                       {"add --recipe-gpus N"},
+		"python3 raises.py":                                        {"it raised KeyError", `raises.py", line 2`},
+		"python3 fast.py":                                          {"fast.py:1: unsloth: "},
+		"exits.py":                                                 {"it exited with 3"},
+		"python3 starts.py":                                        {"starts.py:3: subprocess: the script starts a program", "harmless"},
+		"cells.ipynb":                                              {"it raised ZeroDivisionError", "b 3\n"},
+	} {
+		var output strings.Builder
+		_, err := importCommand(t, command, initconfig.Options{Recipe: initconfig.RecipeOptions{Output: &output}})
+		if !strings.Contains(fmt.Sprint(err), want[0]) || !strings.Contains(output.String(), want[1]) {
+			t.Errorf("%s: got the error %v and the output %q, want %q", command, err, &output, want)
+		}
+	}
+	written, _ := filepath.Glob("run*")
+	if _, err := os.Stat("shell"); err == nil || written != nil {
+		t.Errorf("a shell line ran, or init wrote %q", written)
+	}
+}

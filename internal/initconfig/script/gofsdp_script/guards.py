@@ -1,0 +1,208 @@
+"""Keeps the script from saving its empty weights, uploading, logging in, or starting a real training run."""
+
+from __future__ import annotations
+
+import importlib.abc
+import os
+import re
+import shutil
+import sys
+from collections.abc import Sequence
+from importlib.machinery import ModuleSpec
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+from . import origin, session
+from .patching import after_import, skip, wrap
+
+LOGGERS = frozenset("wandb swanlab mlflow comet_ml trackio clearml neptune aim dagshub weave".split())
+HUB_WRITES = (
+    "create_commit upload_file upload_folder upload_large_folder preupload_lfs_files delete_repo delete_file "
+    "delete_files delete_folder create_branch create_tag move_repo update_repo_settings super_squash_history"
+).split()
+# A program that would train or upload outside this process, and so without its patches.
+UNGUARDED = re.compile(
+    r"(^|[\s/;&|])(torchrun|deepspeed|accelerate\s+launch|llamafactory-cli|(swift|trl)\s+\w+|git\s+push"
+    r"|(hf|huggingface-cli)\s+upload\S*|python[\d.]*\s+(?!-m\s+(pip|nltk|spacy)|-V|--version)\S+)(\s|$)"
+)
+
+
+class Stub:
+    """Stands for any part of a logging library."""
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        is_decorator = len(args) == 1 and not kwargs and hasattr(args[0], "__code__")
+        return args[0] if is_decorator else self
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("__"):
+            raise AttributeError(name)
+        return self
+
+    def __setitem__(self, key: Any, value: Any) -> None:
+        pass
+
+    def __enter__(self) -> Stub:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        pass
+
+    def __mro_entries__(self, bases: Any) -> tuple[type]:
+        return (Stub,)
+
+
+class RunConfig(dict[str, Any]):
+    """wandb.config, from which some scripts read their hyperparameters."""
+
+    def __getattr__(self, name: str) -> Any:
+        if name not in self:
+            raise AttributeError(name)
+        return self[name]
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        self[name] = value
+
+    def update(self, values: Any = (), **options: Any) -> None:  # type: ignore[override]
+        super().update(getattr(values, "__dict__", None) or values or ())
+
+
+class StandInFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
+    """Replaces the loggers, whether or not they are installed, and refuses Unsloth."""
+
+    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
+        if name.partition(".")[0] not in LOGGERS and name != "unsloth":
+            return None
+        is_probed = any(frame.f_code.co_name == "_is_package_available" for frame in origin.callers())
+        return None if is_probed else ModuleSpec(name, self, is_package=True)
+
+    def exec_module(self, module: ModuleType) -> None:
+        if module.__name__ == "unsloth":
+            advice = "write the job as a command of trl, as docs/migrating/trl.md shows"
+            session.stop("unsloth", f"it has other defaults without a GPU, so its scripts are not imported; {advice}")
+        run: Any = Stub()
+        run.config = RunConfig()
+
+        def init(*args: Any, config: Any = None, **options: Any) -> Any:
+            run.config.update(config)
+            return run
+
+        vars(module).update(__getattr__=run.__getattr__, config=run.config, init=init, __version__="0")
+
+
+def refuse_saving(*_: Any, **__: Any) -> None:
+    session.refuse("save", "the script saves weights before training, and init has none; nothing was saved")
+
+
+def refuse_upload(*_: Any, **__: Any) -> None:
+    session.refuse("upload", "the script writes to the Hub before training; nothing was sent")
+
+
+def has_weights(value: Any, depth: int = 4) -> bool:
+    if hasattr(value, "state_dict"):
+        value = value.state_dict()
+    if isinstance(value, dict):
+        value = list(value.values())
+    if isinstance(value, list | tuple):
+        return depth > 0 and any(has_weights(item, depth - 1) for item in value)
+    return bool(getattr(value, "is_meta", False))
+
+
+def save_unless_weights(original: Any, *args: Any, **options: Any) -> None:
+    if has_weights([*args, *options.values()]):
+        refuse_saving()
+    else:
+        original(*args, **options)
+
+
+@after_import("torch")
+def guard_torch(torch: Any) -> None:
+    wrap(torch, "save", save_unless_weights)
+
+
+@after_import("safetensors.torch")
+def guard_safetensors(module: Any) -> None:
+    wrap(module, "save_file", save_unless_weights)
+
+
+@after_import("torch.multiprocessing.spawn")
+def guard_spawn(module: Any) -> None:
+    for name in ("spawn", "start_processes"):
+        wrap(module, name, lambda *_, **__: session.stop("subprocess", "the script starts its own ranks; use torchrun"))
+
+
+@after_import("transformers.modeling_utils")
+def guard_models(module: Any) -> None:
+    wrap(module.PreTrainedModel, "save_pretrained", refuse_saving)
+    wrap(module.PreTrainedModel, "push_to_hub", refuse_upload)
+
+
+@after_import("peft.peft_model")
+def guard_adapters(module: Any) -> None:
+    wrap(module.PeftModel, "save_pretrained", refuse_saving)
+
+
+@after_import("transformers.trainer")
+def guard_trainer(module: Any) -> None:
+    wrap(module.Trainer, "save_model", refuse_saving)
+    wrap(module.Trainer, "push_to_hub", refuse_upload)
+
+
+@after_import("transformers.utils.hub")
+def guard_pushing(module: Any) -> None:
+    wrap(module.PushToHubMixin, "push_to_hub", refuse_upload)
+
+
+@after_import("datasets")
+def guard_datasets(module: Any) -> None:
+    for name in ("Dataset", "DatasetDict", "IterableDataset", "IterableDatasetDict"):
+        if hasattr(module, name):  # it may be the user's own module
+            wrap(getattr(module, name), "push_to_hub", refuse_upload)
+
+
+@after_import("huggingface_hub.hf_api")
+def guard_hub(module: Any) -> None:
+    def create_repo(_: Any, api: Any, repo_id: str, **options: Any) -> Any:
+        return module.RepoUrl(f"{api.endpoint}/{repo_id}", endpoint=api.endpoint)
+
+    wrap(module.HfApi, "create_repo", create_repo)
+    for name in HUB_WRITES:
+        wrap(module.HfApi, name, refuse_upload)
+    for name in {"create_repo", *HUB_WRITES} & vars(module).keys():  # these are bound to the original methods
+        setattr(module, name, getattr(module.api, name))
+
+
+@after_import("huggingface_hub._login")
+def guard_login(module: Any) -> None:
+    def login(_: Any, token: str | None = None, *args: Any, **options: Any) -> None:
+        if token:  # for private datasets; the real function would store it in a file
+            os.environ["HF_TOKEN"] = token
+
+    wrap(module, "login", login)
+    for name in ("notebook_login", "interpreter_login", "logout"):
+        wrap(module, name, skip)
+
+
+def remove_unless_weights(original: Any, path: Any, *args: Any, **options: Any) -> None:
+    """A script may clear its output folder, because it is about to train a replacement."""
+    patterns = ("*.safetensors", "*_model*.bin")
+    if origin.called_by_script() and any(any(Path(path).rglob(pattern)) for pattern in patterns):
+        session.differ("", f"{origin.current_place()} would delete {path}, which has weights and was kept")
+    else:
+        original(path, *args, **options)
+
+
+def watch_processes(event: str, args: tuple[Any, ...]) -> None:
+    if event not in ("subprocess.Popen", "os.system", "os.exec"):
+        return
+    words = args[0] if event == "os.system" else args[1]
+    command = " ".join(map(os.fsdecode, [words] if isinstance(words, str | bytes | os.PathLike) else words))
+    if UNGUARDED.search(command) and origin.called_by_script(through=("subprocess", "os")):
+        session.stop("subprocess", "the script starts a program that may train or upload; give init that command")
+
+
+def install() -> None:
+    sys.meta_path.insert(0, StandInFinder())
+    sys.addaudithook(watch_processes)
+    wrap(shutil, "rmtree", remove_unless_weights)

@@ -1,0 +1,248 @@
+"""Describes the trainer's model and tokenizer, and refuses the code of the script that would change training."""
+
+from __future__ import annotations
+
+import dataclasses
+import dis
+import re
+from collections.abc import Iterator
+from types import CodeType
+from typing import Any
+
+from . import models, origin, session
+
+# The methods of a trainer that only build, log, save or evaluate. An own train() has called the trainer's by now.
+REPLACEABLE = re.compile(
+    r"__\w+__|train|_?(log|save|evaluat|predict|push|create_model_card|store_flos|floating_point|rotate|load_best)\w*"
+    r"|_maybe_log_save_evaluate|get_(eval|test)_dataloader|_get_eval_sampler"
+)
+CONTROLS = {"model", "optimizer", "lr_scheduler", "trainer", "should_training_stop", "should_epoch_stop"}
+HARMLESS_CONFIG = re.compile(
+    r"_.*|.*_token_id|(torch_)?dtype|use_cache|vocab_size|pretraining_tp|architectures|transformers_version|model_type"
+    r"|quantization_config|return_dict|output_(attentions|hidden_states)|id2label|label2id|max_length|use_flash_attn"
+)
+CARRIED_LORA = frozenset(
+    "r lora_alpha lora_dropout use_rslora target_modules exclude_modules layers_to_transform layers_pattern task_type "
+    "modules_to_save peft_type peft_version base_model_name_or_path revision inference_mode auto_mapping runtime_config "
+    "init_lora_weights ensure_weight_tying".split()
+)
+HOOKS = ("_forward_hooks", "_forward_pre_hooks", "_backward_hooks", "_backward_pre_hooks")
+
+
+def replaced_methods(instance: Any) -> Iterator[tuple[str, Any]]:
+    """Yields the foreign functions that stand in for a library's, on an object or on any of its classes."""
+    classes = type(instance).__mro__
+    inherited = {name for cls in classes if origin.is_known(cls.__module__) for name in vars(cls)}
+    for owner in (instance, *classes):
+        for name in inherited & vars(owner).keys():
+            if function := origin.foreign_function(vars(owner)[name]):
+                yield name, function
+
+
+def check_trainer(trainer: Any) -> None:
+    for name, function in sorted(replaced_methods(trainer), key=lambda method: method[1].__code__.co_firstlineno):
+        if not REPLACEABLE.fullmatch(name):
+            session.refuse(name, "the script replaces this method of the trainer", origin.place_of(function))
+    place = trainer.gofsdp_place
+    if function := origin.foreign_function(getattr(trainer, "compute_loss_func", None)):
+        session.refuse("compute_loss_func", "the script has its own loss", origin.place_of(function))
+    elif trainer.gofsdp_options.get("compute_loss_func"):
+        session.refuse("compute_loss_func", "the script has its own loss", place)
+    if trainer.optimizer is not None or getattr(trainer, "optimizer_cls_and_kwargs", None):
+        session.refuse("optimizers", "the script has its own optimizer; the run's is AdamW, from the arguments", place)
+    if trainer.lr_scheduler is not None:
+        session.refuse("optimizers", "the script has its own schedule; the run's is from the arguments", place)
+    for name, flag in (("tools", "--tool"), ("environment_factory", "--environment"), ("rollout_func", "--episode")):
+        if trainer.gofsdp_options.get(name):
+            session.refuse(name, f"put the code in a file, and name it with {flag} before the --", place)
+    if trainer.compute_metrics is not None:
+        session.differ("compute_metrics", "it is not run; train.task scores replies")
+
+
+def names_in(code: CodeType) -> set[str]:
+    """Returns the variables, attributes and strings that code reads or sets."""
+    names: set[str] = set()
+    for instruction in dis.get_instructions(code):
+        value = instruction.argval
+        if isinstance(value, CodeType):
+            names |= names_in(value)
+        elif instruction.opname != "MAKE_CELL":
+            names.update(name for name in (value if isinstance(value, tuple) else [value]) if isinstance(name, str))
+    return names
+
+
+def check_callbacks(trainer: Any) -> int:
+    """Returns the patience of early stopping, or 0."""
+    patience = 0
+    for callback in trainer.callback_handler.callbacks:
+        kind = type(callback)
+        members = (member for cls in kind.__mro__ for name, member in vars(cls).items() if name != "__init__")
+        functions = [function for function in map(origin.foreign_function, members) if function]
+        if any(cls.__name__ == "EarlyStoppingCallback" and origin.is_known(cls.__module__) for cls in kind.__mro__):
+            patience = callback.early_stopping_patience
+            if callback.early_stopping_threshold:
+                session.differ("early_stopping_threshold", "any lower held-out loss counts as an improvement")
+        for function in functions:
+            if used := sorted(names_in(function.__code__) & CONTROLS):
+                text = f"{kind.__name__} uses {', '.join(used)}, so it may change training; if ignored, it is not run"
+                session.refuse("callbacks", text, origin.place_of(function))
+        if functions:
+            session.differ("callbacks", f"{kind.__name__} is not run")
+        elif kind.__name__ in ("BEMACallback", "MergeModelCallback"):
+            session.refuse("callbacks", f"{kind.__name__} changes the weights", trainer.gofsdp_place)
+    return int(patience)
+
+
+def base_of(model: Any) -> Any:
+    return model.get_base_model() if hasattr(model, "get_base_model") else model
+
+
+def check_code(model: Any) -> None:
+    """Refuses foreign forward passes and hooks."""
+    for module in model.modules():
+        for owner in (module, *type(module).__mro__):
+            for name in ("forward", "loss_function", "_loss_function"):
+                if function := origin.foreign_function(vars(owner).get(name)):
+                    text = f"the script replaces {name} of {type(module).__name__}"
+                    session.refuse("forward", text, origin.place_of(function))
+    hooks = [hook for module in model.modules() for name in HOOKS for hook in getattr(module, name).values()]
+    hooks += [hook for parameter in model.parameters() for hook in (parameter._backward_hooks or {}).values()]
+    for hook in hooks:
+        function = origin.foreign_function(hook) or origin.foreign_function(type(hook).__call__)
+        if function and function.__code__.co_names != ("requires_grad_",):  # that one serves gradient checkpointing
+            session.refuse("hooks", "the script adds a hook to the model", origin.place_of(function))
+
+
+def changed_settings(stored: dict[str, Any], now: dict[str, Any]) -> Iterator[str]:
+    for name, value in stored.items():
+        if name.endswith("_config") and isinstance(value, dict) and isinstance(now.get(name), dict):
+            yield from changed_settings(value, now[name])
+        elif not HARMLESS_CONFIG.fullmatch(name) and now.get(name, value) != value:
+            yield name
+
+
+def own_name(name: str) -> str:
+    """Returns the name that a parameter or a module has without PEFT's wrappers."""
+    return re.sub(r"\.(base_layer|original_module|modules_to_save\.\w+|token_adapter)(?=\.|$)", "", name)
+
+
+def check_weights(base: Any, source: models.Source) -> None:
+    own = {own_name(name): value for name, value in base.named_parameters() if "lora_" not in name}
+    tables = [name for name in own if name.endswith(("embed_tokens.weight", "lm_head.weight"))]
+    shapes = {name: tuple(value.shape) for name, value in own.items()}
+    changed = [name for name in {**source.shapes, **shapes} if source.shapes.get(name) != shapes.get(name)]
+    changed = [name for name in changed if name not in tables] + [name for name in own if not own[name].is_meta]
+    if changed:
+        text = f"the script adds, removes or replaces {len(changed)} parameters, such as {changed[0]}"
+        session.refuse("model", text, source.place)
+    if settings := list(changed_settings(source.config, base.config.to_dict())):
+        text = f"the script changes {', '.join(settings)}; the run follows the model's config.json"
+        session.refuse("config", text, source.place)
+
+
+def describe_lora(model: Any, base: Any) -> dict[str, Any] | None:
+    configs = getattr(model, "peft_config", None)
+    if not configs:
+        return None
+    names = model.active_adapters() if callable(model.active_adapters) else model.active_adapters
+    config, place = configs[names[0]], base.gofsdp_source.place
+    if type(config).__name__ != "LoraConfig" or len(names) > 1:
+        session.stop("peft_config", f"{type(config).__name__} is not supported; the run trains one LoRA adapter")
+    default = type(config)()
+    for field in dataclasses.fields(config):
+        value = getattr(config, field.name)
+        if field.name not in CARRIED_LORA and value and value != getattr(default, field.name):
+            session.refuse(field.name, "only plain LoRA is supported, and the LoraConfig has this setting", place)
+    continued = vars(model).get("gofsdp_adapters", {}).get(names[0], "")
+    if config.init_lora_weights == "gaussian" and not continued:
+        session.differ("init_lora_weights", "the matrices A start from PEFT's default distribution")
+    elif config.init_lora_weights not in (True, "gaussian"):
+        session.refuse("init_lora_weights", f"{config.init_lora_weights} is not supported, only the default", place)
+    suffix = f".lora_A.{names[0]}.weight"
+    trained = [name for name, value in base.named_parameters() if value.requires_grad]
+    adapted = [own_name(name.removesuffix(suffix)) for name in trained if name.endswith(suffix)]
+    if any("lora_embedding" in name for name in trained):
+        session.refuse("target_modules", "the embedding cannot get an adapter; use modules_to_save", place)
+    if not adapted:
+        session.refuse("peft_config", "no adapter is trained; load it with is_trainable=True", place, fatal=True)
+    return {
+        "rank": config.r,
+        "alpha": config.lora_alpha,
+        "dropout": config.lora_dropout,
+        "rank_stabilized": config.use_rslora,
+        "modules": adapted,
+        "continued": continued,
+    }
+
+
+def describe_model(model: Any) -> dict[str, Any]:
+    base = base_of(model)
+    source = vars(base).get("gofsdp_source")
+    if source is None:
+        session.stop("model", f"the trainer's {type(base).__name__} is not a model from from_pretrained")
+    kind = next(cls.__name__ for cls in type(base).__mro__ if origin.is_known(cls.__module__))
+    if not kind.endswith(("ForCausalLM", "ForConditionalGeneration")):
+        session.refuse("model", f"{kind} has another head than a language model's", source.place, fatal=True)
+    check_code(model)
+    check_weights(base, source)
+    trained: dict[str, bool] = {}
+    for name, value in base.named_parameters():
+        if "lora_" not in name:
+            trained[own_name(name)] = trained.get(own_name(name), False) or value.requires_grad
+    return {
+        "name": source.name,
+        "revision": source.revision,
+        "dtype": source.dtype,
+        "bits": source.bits,
+        "quant_type": source.quant_type,
+        "resized": source.resized,
+        "trained": [name for name in trained if trained[name]],
+        "frozen": [name for name in trained if not trained[name]],
+        "lora": describe_lora(model, base),
+    }
+
+
+def check_reference(trainer: Any) -> None:
+    """Refuses a reference other than the model before training."""
+
+    def identity(model: Any, adapter: str | None) -> tuple[str, str | None]:
+        source = vars(base_of(model)).get("gofsdp_source")
+        return source.name if source else "", vars(model).get("gofsdp_adapters", {}).get(adapter)
+
+    def active(model: Any) -> Any:
+        return vars(model).get("active_adapter") or vars(model).get("_active_adapter")
+
+    policy, reference = trainer.model, trainer.ref_model
+    want = identity(policy, active(policy))
+    if reference is not None:
+        reference = trainer.accelerator.unwrap_model(reference)
+        got = identity(reference, active(reference))
+    elif name := getattr(trainer, "ref_adapter_name", None):
+        got = identity(policy, name)
+    else:  # newer releases copy a continued adapter, and older ones switch it off
+        got = want if "ref" in getattr(policy, "peft_config", {}) else identity(policy, None)
+    if got != want:
+        text = "the script's reference is not the model before training, with its adapter; the run's always is"
+        session.refuse("ref_model", text, trainer.gofsdp_place)
+
+
+def tokenizer_of(trainer: Any) -> Any:
+    held = [trainer.processing_class, getattr(trainer.data_collator, "tokenizer", None), *reversed(models.tokenizers)]
+    tokenizer = next((value for value in held if value is not None), None)
+    if tokenizer is None:
+        return None
+    return getattr(tokenizer, "tokenizer", tokenizer)
+
+
+def describe_tokenizer(tokenizer: Any) -> dict[str, Any]:
+    """Returns the template, the added tokens, and a sample of the others by which another vocabulary is noticed."""
+    if tokenizer is None:
+        return {}
+    added = {index: token for token, index in tokenizer.get_added_vocab().items()}
+    spread = range(0, tokenizer.vocab_size, max(tokenizer.vocab_size // 500, 1))
+    tokens = {index: tokenizer.decode([index]) for index in spread}
+    return {
+        "template": tokenizer.chat_template if isinstance(tokenizer.chat_template, str) else "",
+        "added": added,
+        "sample": {index: text for index, text in tokens.items() if text.isascii() and text.isalpha()},
+    }

@@ -1,0 +1,79 @@
+"""Tells the script's code from that of libraries."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from types import FrameType
+from typing import Any
+
+# The libraries whose effect on a job is known. Any other code that replaces a method counts as the script's.
+KNOWN = frozenset(
+    "gofsdp_script torch transformers trl peft accelerate datasets huggingface_hub bitsandbytes liger_kernel".split()
+)
+START = os.getcwd()
+
+
+def is_known(module: str) -> bool:
+    package = module.partition(".")[0]
+    return package in KNOWN or package in sys.stdlib_module_names and is_installed(module)
+
+
+def is_installed(module: str) -> bool:
+    """Reports whether a module is from the standard library or a package, and so not from the user's project."""
+    if module == "__main__":
+        return False
+    file = getattr(sys.modules.get(module), "__dict__", {}).get("__file__") or ""
+    in_library = not file or file.startswith(os.path.dirname(os.__file__)) or "-packages" + os.sep in file
+    return in_library or module.partition(".")[0] in KNOWN
+
+
+def module_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__", ""))
+
+
+def callers() -> Iterator[FrameType]:
+    """Yields the frames outside this package, from the innermost."""
+    frame: FrameType | None = sys._getframe()
+    while frame is not None:
+        if not module_of(frame).startswith("gofsdp_script"):
+            yield frame
+        frame = frame.f_back
+
+
+def called_by_script(through: tuple[str, ...] = ()) -> bool:
+    """Reports whether the script made the current call, directly or only through these packages."""
+    for frame in callers():
+        if module_of(frame).partition(".")[0] not in through:
+            return not is_installed(module_of(frame))
+    return False
+
+
+def place(file: str, line: int) -> str:
+    relative = os.path.relpath(os.path.join(START, file), START)
+    return f"{file if relative.startswith('..') else relative}:{line}"
+
+
+def current_place() -> str:
+    """Returns the script's innermost running line."""
+    for frame in callers():
+        if not is_installed(module_of(frame)):
+            return place(frame.f_code.co_filename, frame.f_lineno)
+    return ""
+
+
+def foreign_function(value: Any) -> Any:
+    """Returns the function from outside the known libraries that a callable runs, or None."""
+    for _ in range(16):  # wrappers
+        if hasattr(value, "__globals__") and not is_known(value.__globals__.get("__name__", "")):
+            return value
+        wrapped = (getattr(value, name, None) for name in ("__func__", "__wrapped__", "func", "fget"))
+        value = next((inner for inner in wrapped if inner is not None), None)
+        if value is None:
+            break
+    return None
+
+
+def place_of(function: Any) -> str:
+    return place(function.__code__.co_filename, function.__code__.co_firstlineno)

@@ -1,0 +1,170 @@
+"""Saves the rows of a trainer: the token ids that its collator makes, or with GRPO its prompts."""
+
+from __future__ import annotations
+
+import collections
+import itertools
+import json
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from . import images, session
+
+IGNORED = -100
+Row = dict[str, Any]
+# The keys of a batch that the rows express, or that follow from those.
+KNOWN_KEYS = frozenset(
+    "input_ids labels attention_mask position_ids completion_mask assistant_masks length seq_lengths seq_idx "
+    "cu_seq_lens_q cu_seq_lens_k max_length_q max_length_k token_type_ids mm_token_type_ids pixel_values image_grid_thw "
+    "prompt_input_ids prompt_attention_mask chosen_input_ids chosen_attention_mask rejected_input_ids "
+    "rejected_attention_mask".split()
+)
+
+
+class Reader:
+    """Turns the batches of a collator into rows."""
+
+    def __init__(self, trainer: Any) -> None:
+        self.trainer = trainer
+        self.counts: collections.Counter[str] = collections.Counter()
+        self.longest = 0  # in tokens
+
+    def refuse(self, key: str, text: str, fatal: bool = False) -> None:
+        session.refuse(key, text, self.trainer.gofsdp_place, fatal)
+
+    def lists(self, batch: Any) -> dict[str, Any]:
+        for key in sorted(batch.keys() - KNOWN_KEYS):
+            self.refuse("data_collator", f"a batch has the key {key}, which the run does not read")
+        keys = batch.keys() & KNOWN_KEYS - {"pixel_values"}
+        return {key: batch[key].tolist() if hasattr(batch[key], "tolist") else batch[key] for key in keys}
+
+    def unpadded(self, mask: list[Any], labels: list[int]) -> slice:
+        """Returns the part of a sequence that is not padding."""
+        if 1 not in mask or isinstance(mask[0], list):
+            self.refuse("attention_mask", "it is not one run of ones for each row; the run attends to all of a row")
+            return slice(len(labels))
+        start, end = mask.index(1), len(mask) - mask[::-1].index(1)
+        if mask[start:end].count(1) != end - start:
+            self.refuse("attention_mask", "it is not one run of ones for each row; the run attends to all of a row")
+        if end < len(labels) and labels[end] != IGNORED:
+            end += 1  # an end token that equals the padding; no masked position predicts it
+        if any(label != IGNORED for label in labels[1:start] + labels[end:]):
+            self.refuse("padding", "the labels train the padding; set them to -100 there, as the run does if ignored")
+        self.counts["left_padded"] += start > 0 and labels[start] != IGNORED
+        return slice(start, end)
+
+    def examples(self, batch: Any) -> list[Row]:
+        columns, rows = self.lists(batch), []
+        if "labels" not in columns:
+            session.stop("data_collator", "a batch has no labels, so the trainer has no loss")
+        for i, (ids, labels) in enumerate(zip(columns["input_ids"], columns["labels"], strict=True)):
+            if len(ids) != len(labels):
+                session.stop("labels", "they have another length than input_ids")
+            kept = self.unpadded(columns["attention_mask"][i], labels) if "attention_mask" in columns else slice(None)
+            ids, labels, starts = ids[kept], labels[kept], [0]
+            if "position_ids" in columns and len(columns["position_ids"]) == len(columns["input_ids"]):
+                starts += [at for at, position in enumerate(columns["position_ids"][i][kept]) if at and position == 0]
+            rows += [self.example(ids[a:b], labels[a:b]) for a, b in itertools.pairwise([*starts, len(ids)])]
+        images.attach(batch, rows, self.trainer)
+        trained = [row for row in rows if row["labels"].count(IGNORED) < len(row["labels"])]
+        self.counts["untrained"] += len(rows) - len(trained) if "position_ids" not in columns else 0
+        return trained
+
+    def example(self, ids: list[int], labels: list[int]) -> Row:
+        if any(label != token and label != IGNORED for token, label in zip(ids[1:], labels[1:], strict=True)):
+            self.refuse("labels", "they are not the input_ids or -100; the model shifts them itself", fatal=True)
+        self.counts["first_labels"] += labels[0] != IGNORED
+        end = len(ids)
+        while end > 1 and labels[end - 1] == IGNORED and ids[end - 1] == ids[end - 2]:  # padding without a mask
+            end -= 1
+        return {"input_ids": ids[:end], "labels": [IGNORED, *labels[1:end]]}
+
+    def pairs(self, batch: Any) -> list[Row]:
+        columns = self.lists(batch)
+        if "pixel_values" in batch:
+            session.stop("images", "pairs with images are not imported from scripts; save the rows, and use trl dpo")
+
+        def select(ids: str, mask: str) -> list[list[int]]:
+            return [list(itertools.compress(*row)) for row in zip(columns[ids], columns[mask], strict=True)]
+
+        if "completion_mask" not in columns:  # up to TRL 0.28
+            parts = [select(f"{part}_input_ids", f"{part}_attention_mask") for part in ("prompt", "chosen", "rejected")]
+        else:
+            whole, answers = select("input_ids", "attention_mask"), select("input_ids", "completion_mask")
+            prompts = [ids[: len(ids) - len(answer)] for ids, answer in zip(whole, answers, strict=True)]
+            half = len(whole) // 2
+            if prompts[:half] != prompts[half:]:
+                self.refuse("truncation_mode", "it leaves the two sides of a pair different prompts; use keep_start")
+            parts = [prompts[:half], answers[:half], answers[half:]]
+        rows = [
+            dict(zip(("prompt_ids", "chosen_ids", "rejected_ids"), p, strict=True)) for p in zip(*parts, strict=True)
+        ]
+        self.counts["untrained"] += sum(not all(row.values()) for row in rows)
+        return [row for row in rows if all(row.values())]
+
+    def read(self, loader: Any, convert: Callable[[Any], list[Row]], limit: int | None) -> Iterator[Row]:
+        """Yields the rows of a data loader in the order of its dataset. limit bounds the items of a stream."""
+        dataset, size = loader.dataset, self.trainer.args.per_device_train_batch_size
+        is_stream = not hasattr(dataset, "__len__") or type(dataset).__name__.endswith("IterableDataset")
+        items = itertools.islice(dataset, limit) if is_stream else (dataset[i] for i in range(len(dataset)))
+        start = 0
+        while group := list(itertools.islice(items, size)):
+            rows = convert(loader.collate_fn(group))
+            if not is_stream and start < 64:
+                counts = self.counts.copy()
+                if convert(loader.collate_fn([dataset[start + i] for i in range(len(group))])) != rows:
+                    self.refuse("data_collator", "a second pass gives other tokens; the run repeats those of one pass")
+                self.counts = counts
+            self.counts["packed"] += len(rows) > len(group)
+            start += len(group)
+            lengths = (sum(len(ids) for key, ids in row.items() if key.endswith("_ids")) for row in rows)
+            self.longest = max([self.longest, *lengths])
+            yield from rows
+
+
+def write(name: str, rows: Iterable[Row]) -> int:
+    count = 0
+    with open(session.ROWS / name, "w", encoding="utf-8") as file:
+        for row in rows:
+            file.write(json.dumps(row, separators=(",", ":"), default=images.encode) + "\n")
+            count += 1
+    return count
+
+
+def held_out_sets(trainer: Any) -> list[Any]:
+    sets = trainer.eval_dataset
+    if isinstance(sets, dict) and len(sets) > 1:
+        session.differ("eval_dataset", "its parts share one held-out loss")
+    return [] if sets is None else list(sets.values()) if isinstance(sets, dict) else [sets]
+
+
+def save(trainer: Any, objective: str, gpus: int) -> dict[str, Any]:
+    """Writes train.jsonl and validation.jsonl, and returns their numbers of rows."""
+    args, reader = trainer.args, Reader(trainer)
+    step = args.per_device_train_batch_size * args.gradient_accumulation_steps * gpus
+    limit = args.max_steps * step if args.max_steps > 0 else None
+    if objective == "grpo":
+        is_stream = not hasattr(trainer.train_dataset, "__len__")
+        train = itertools.islice(trainer.train_dataset, limit if is_stream else None)
+        held_out = itertools.chain(*held_out_sets(trainer))
+        written = {"train": write("train.jsonl", train), "validation": write("validation.jsonl", held_out)}
+        processor = getattr(trainer.processing_class, "image_processor", None)
+        return written | {"images": images.limits_of(processor, {}) if processor else {}}
+    trainer.accelerator.prepare = lambda loader: loader  # all rows, and not only this rank's
+    convert = reader.pairs if objective == "dpo" else reader.examples
+    result = {"train": write("train.jsonl", reader.read(trainer.get_train_dataloader(), convert, limit))}
+    counts = reader.counts.copy()
+    parts = [reader.read(trainer.get_eval_dataloader(part), convert, None) for part in held_out_sets(trainer)]
+    result["validation"] = write("validation.jsonl", itertools.chain(*parts))
+    if counts["untrained"]:
+        session.differ("", f"{counts['untrained']} rows have no trained token, and are left out")
+    if counts["left_padded"]:
+        session.differ("padding_side", "a row's first token is never trained, whereas left padding trains it")
+    counts_first = session.version("transformers").startswith("4.") and getattr(
+        trainer, "model_accepts_loss_kwargs", False
+    )
+    if counts["first_labels"] and counts_first:
+        session.differ(
+            "", "transformers 4 also counts each row's first token in the loss's divisor, so its loss is lower"
+        )
+    return result | {"longest": reader.longest, "packed": counts["packed"] > 0, "images": images.limits}

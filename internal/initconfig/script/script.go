@@ -1,0 +1,205 @@
+// Package script runs a user's training script under the Python package gofsdp_script, which stops it at
+// Trainer.train() and saves the job that the trainer would run. Package recipe translates that job.
+package script
+
+import (
+	"context"
+	"embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+)
+
+//go:embed gofsdp_script/*.py
+var sources embed.FS
+
+// Command is how a script is started.
+type Command struct {
+	UV        []string // uv run with its flags, or nil
+	Python    string   // the interpreter; "" leaves it to UV
+	Program   string   // a file or a module
+	IsModule  bool
+	Args      []string
+	Env       map[string]string // besides this process's
+	Processes int               // that a launcher would start; 0 without one
+}
+
+// The files in Result.Rows.
+const (
+	TrainFile      = "train.jsonl"
+	ValidationFile = "validation.jsonl"
+	ImageFolder    = "images"
+)
+
+// Result is what a script left. The caller closes it.
+type Result struct {
+	Job         *Job   // nil if the script failed, or could not go on after a refusal
+	Error       string // how it failed
+	Refusals    []Finding
+	Differences []Finding
+	Versions    map[string]string // of Python and the libraries; "" if one is missing
+
+	Rows string `json:"-"` // a temporary directory
+	dir  string
+}
+
+// Finding is something that the script does, and a run does not.
+type Finding struct {
+	Key, Text string
+	Place     string // FILE:LINE, or ""
+	Fatal     bool   // --ignore does not accept it
+}
+
+// Job is a trainer at its call of train().
+type Job struct {
+	Trainer, Objective string
+	Place              string // of that call
+	GPUs               int
+	Arguments          []Argument
+	Steps              int  // of the whole run; 0 if unknown
+	MeanPerMicroBatch  bool `json:"mean_per_micro_batch"`
+	Patience           int
+	Model              Model
+	Tokenizer          Tokenizer
+	Rows               Rows
+	Rewards            []string // their names in RewardSource
+	RewardSource       string   `json:"reward_source"`
+}
+
+// Argument is a field of the trainer's arguments.
+type Argument struct {
+	Name  string
+	Value json.RawMessage
+	Given bool // by the script
+}
+
+// Model is the trainer's model. Its parameters and modules have the names of transformers.
+type Model struct {
+	Name, Revision  string // a Hub name or an absolute path
+	DType           string
+	Bits            int    // of a quantized base, or 0
+	QuantType       string `json:"quant_type"`
+	Resized         int    // the rows of the embedding after resize_token_embeddings, or 0
+	Trained, Frozen []string
+	LoRA            *LoRA
+}
+
+// LoRA is the adapter that is trained.
+type LoRA struct {
+	Rank           int
+	Alpha, Dropout float64
+	RankStabilized bool `json:"rank_stabilized"`
+	Modules        []string
+	Continued      string // the adapter that was loaded, or ""
+}
+
+// Tokenizer is the one that the script holds at train(). It is zero if the script has loaded none.
+type Tokenizer struct {
+	Template      string
+	Added, Sample map[int32]string // all added tokens, and some of the others
+}
+
+// Rows describes the saved rows.
+type Rows struct {
+	Train, Validation int
+	Longest           int  // in tokens; of a pair, with both answers
+	Packed            bool // the trainer has several rows in a sequence
+	Images            struct {
+		MinPixels int `json:"min_pixels"`
+		MaxPixels int `json:"max_pixels"`
+	}
+}
+
+// inlineMetadata is the block from which uv takes a script's dependencies (PEP 723).
+var inlineMetadata = lazyregexp.New(`(?m)^# /// script\r?\n(#.*\n)*?# ///\r?$`)
+
+// Run runs the script, whose output goes to output.
+func (c Command) Run(ctx context.Context, output io.Writer) (_ *Result, err error) {
+	var source []byte
+	if !c.IsModule {
+		if source, err = os.ReadFile(c.Program); err != nil {
+			return nil, err
+		}
+	}
+	dir, err := os.MkdirTemp("", "gofsdp-script-")
+	if err != nil {
+		return nil, err
+	}
+	r := &Result{dir: dir, Rows: filepath.Join(dir, "rows")}
+	defer func() {
+		if err != nil {
+			r.Close()
+		}
+	}()
+	start := filepath.Join(dir, "start.py")
+	bootstrap := inlineMetadata.FindString(string(source)) + "\nfrom gofsdp_script import start\n\nstart.main()\n"
+	if err := errors.Join(os.CopyFS(dir, sources), os.WriteFile(start, []byte(bootstrap), 0o600), os.Mkdir(r.Rows, 0o700)); err != nil {
+		return nil, err
+	}
+	cmd := c.process(ctx, start)
+	cmd.Stdout, cmd.Stderr = output, output
+	runErr := cmd.Run()
+	content, err := os.ReadFile(filepath.Join(dir, "result.json"))
+	switch {
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case errors.Is(runErr, exec.ErrNotFound):
+		return nil, fmt.Errorf("%w; activate the environment in which the script runs", runErr)
+	case err != nil:
+		return nil, fmt.Errorf("%s ended before it called a Trainer's train() (%v), so nothing was written; init needs Python 3.10 or later",
+			text.ShellJoin(c.Program), cmd.ProcessState)
+	}
+	return r, json.Unmarshal(content, r)
+}
+
+func (c Command) process(ctx context.Context, start string) *exec.Cmd {
+	words, kind := slices.Clone(c.UV), "file"
+	if c.Python != "" {
+		words = append(words, c.Python)
+	}
+	if c.IsModule {
+		kind = "module"
+	}
+	words = slices.Concat(words, []string{start, kind, c.Program}, c.Args)
+	cmd := exec.CommandContext(ctx, words[0], words[1:]...)
+	cmd.WaitDelay = time.Second // for a child of the script that keeps the output open
+	cmd.Env = os.Environ()
+	for name, value := range c.Env {
+		cmd.Env = append(cmd.Env, name+"="+value)
+	}
+	// The launcher's variables would make libraries look for DeepSpeed or a GPU.
+	cmd.Env = append(cmd.Env, "ACCELERATE_USE_CPU=true", "ACCELERATE_USE_DEEPSPEED=false", "ACCELERATE_USE_FSDP=false")
+	if n := c.Processes; n > 0 {
+		cmd.Env = append(cmd.Env, "RANK=0", "LOCAL_RANK=0", "MASTER_ADDR=127.0.0.1", "MASTER_PORT=0",
+			fmt.Sprint("WORLD_SIZE=", n), fmt.Sprint("LOCAL_WORLD_SIZE=", n))
+	}
+	return cmd
+}
+
+// Libraries names the releases that the script ran on.
+func (r *Result) Libraries() string {
+	var found []string
+	for _, name := range []string{"python", "torch", "transformers", "trl", "peft", "accelerate", "datasets"} {
+		if version := r.Versions[name]; version != "" {
+			found = append(found, name+" "+version)
+		}
+	}
+	return strings.Join(found, ", ")
+}
+
+// Close removes the rows. r may be nil.
+func (r *Result) Close() {
+	if r != nil {
+		_ = os.RemoveAll(r.dir) // a leftover is private, and only wastes space
+	}
+}
