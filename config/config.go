@@ -111,9 +111,10 @@ func (c Config) needsNoAnswers() bool {
 		c.Train.Inference == train.InferTask && (len(g.Rewards) > 0 || g.EnvironmentFactory != "" || g.Episode != "")
 }
 
-// needsNoRows reports whether the run only continues a prompt, or measures drift.
+// needsNoRows reports whether the run only continues a prompt, measures drift, or scores the held-out rows of the model's run.
 func (c Config) needsNoRows() bool {
-	return c.Train.Inference == train.InferGenerate && len(c.Train.Sample.Prompts) > 0 || c.Train.Inference == train.InferDrift
+	return c.Train.Inference == train.InferGenerate && len(c.Train.Sample.Prompts) > 0 || c.Train.Inference == train.InferDrift ||
+		c.Train.ScoresHeldOut(c.Data)
 }
 
 // Check returns what is wrong with the mesh of ranks and their nodes.

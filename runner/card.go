@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
 	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -63,9 +64,14 @@ func (r *preparedRank) describeTraining(sum train.Summary, finished bool) modelc
 func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t modelcard.Training, stream exportStream) error {
 	if r.start.Rank == 0 {
 		r.base.Media = r.run.Usage().Media
+		if r.run.Data.Tokenizer != nil && !r.run.Work.Data.Random() { // as for the record in the export
+			r.base.Usage = new(r.run.Usage())
+			r.base.Usage.Thinking = chat.Thinking(r.rec.Data.EnableThinking)
+		}
 		if spec := r.run.Plan.Adapter; spec != nil {
 			x := peft.Export{Spec: spec, Saved: roles.Trained(&r.run.Plan.Options)}
 			x.Model.Config = r.run.Model.Config
+			r.base.QuantizedBase = spec.NF4
 			r.base.Adapter = serving.DescribeAdapter(x.ConfigFiles()[hfcache.AdapterConfigFile])
 		}
 		r.base.NeedsRounding = r.run.Work.Train.Export != "bf16" && r.run.Rounding().NearestLoses()

@@ -50,7 +50,8 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 	c.log.open(c.dir)
 	if c.metrics != nil {
 		c.metrics.SetVideoDamage(c.rec.VideoDamage())
-		err = errors.Join(err, c.metrics.Close())
+		c.copyEarlierReplies(ctx)
+		err = errors.Join(err, c.metrics.WriteHeadline(c.rec), c.metrics.Close())
 		c.mergeTrace()
 	}
 	if c.exported && exit.Cause(code, err) == exit.CauseInterrupted && c.hasLastCheckpoint() {

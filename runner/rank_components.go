@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -141,12 +142,15 @@ func (r *preparedRank) evaluateTaskBefore(ctx context.Context, peakFLOPS float64
 			return err
 		}
 	}
-	return r.run.EvaluateTaskBefore(ctx, r.printLine)
+	if err := r.run.EvaluateTaskBefore(ctx, r.printLine); err != nil {
+		return err
+	}
+	return r.sendTaskReplies(false)
 }
 
 func (r *preparedRank) evaluateTask(ctx context.Context, _ train.Summary) (err error) {
 	if r.rec.Task, err = r.run.EvaluateTask(ctx, r.printLine); r.rec.Task != nil {
-		err = r.env.Barrier() // a missed threshold must not abort a peer's last collective
+		err = cmp.Or(r.sendTaskReplies(true), r.env.Barrier()) // a missed threshold must not abort a peer's last collective
 	} else if errors.Is(err, imagefeed.ErrUnreadable) && r.cfg.Train.Task.MinAccuracy > 0 { // it is then more than a diagnostic
 		err = exit.User(fmt.Errorf("train.task.min_accuracy cannot be checked: %v", err))
 	}

@@ -55,12 +55,14 @@ type checkpointExportCommand struct {
 	Rounding  string `default:"auto" enum:"auto,nearest,stochastic" help:"How bf16 weights are rounded: nearest, or stochastic, which keeps small updates on average. auto follows train.export_rounding of the run."`
 	Adapter   bool   `help:"Write a LoRA checkpoint's adapter, in f32, instead of the merged model."`
 	Base      string `placeholder:"MODEL" help:"The model that was trained from, in place of the recorded one: an adapter's base, or the source of frozen weights and of a Qwen3.5 model's vision and mtp tensors."`
+
+	WithPrompts bool `help:"Include the system prompt and the instruction of training, for a model that others will use. The card's example then has them, and generate and eval apply them."`
 }
 
 // Run exports without loading the model into memory.
 func (c *checkpointExportCommand) Run(a *app) error {
 	source, err := export.Write(a.ctx, c.Path, c.Out, export.Options{
-		Precision: c.Precision, Rounding: c.Rounding, AdapterOnly: c.Adapter, Base: c.Base, Log: a.notef,
+		Precision: c.Precision, Rounding: c.Rounding, AdapterOnly: c.Adapter, Base: c.Base, WithPrompts: c.WithPrompts, Log: a.notef,
 	})
 	if err == nil {
 		a.printf("exported %s to %s\n", source, c.Out)

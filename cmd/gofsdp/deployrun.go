@@ -44,6 +44,7 @@ type deployRunCommand struct {
 	Exclude []string `group:"upload" sep:"none" placeholder:"PATTERN" help:"Files below the config's inputs to leave out of the upload. Repeatable."`
 	NoCheck bool     `group:"upload" help:"Do not check the model, the data and run.name from this machine first."`
 	Retry   bool     `group:"failures" help:"Submit a failed job again on the cluster that was kept, where it resumes."`
+	DryRun  bool     `group:"cluster" help:"Print the RayJob, and its predicted time to standard error, without contacting the cluster."`
 }
 
 // Run exits with the run's exit code.
@@ -56,7 +57,11 @@ func (c *deployRunCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	return rayjob.Run(a.ctx, rayjob.Request{
+	run := rayjob.Run
+	if c.DryRun {
+		run = rayjob.Preview
+	}
+	return run(a.ctx, rayjob.Request{
 		Config: cfg, Binding: binding, Render: deploy.Options(c.renderFlags), Kubeconfig: c.Kubeconfig, Context: c.Context,
 		FetchOptions: rayjob.FetchOptions(c.fetchFlags), Exclude: c.Exclude, NoCheck: c.NoCheck, Retry: c.Retry,
 	}, a.out, a.err)

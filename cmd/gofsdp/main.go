@@ -34,7 +34,7 @@ type commands struct {
 
 	Eval       infer.Eval        `cmd:"" group:"results" help:"Measure a model's loss on a dataset, or its accuracy on a task."`
 	Report     reportCommand     `cmd:"" group:"results" help:"Summarize what a run showed, and write its report.html, serving.md and Modelfile."`
-	Diff       diffCommand       `cmd:"" group:"results" help:"List the inputs and results that differ between two runs."`
+	Diff       diffCommand       `cmd:"" group:"results" help:"Compare runs: their scores, and the inputs and results that differ."`
 	Runs       runsCommand       `cmd:"" group:"results" help:"List runs with their results and the settings that differ."`
 	Checkpoint checkpointCommand `cmd:"" group:"results" help:"List, verify and export checkpoints."`
 

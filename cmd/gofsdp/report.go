@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -19,8 +21,11 @@ type reportFormat struct {
 type reportCommand struct {
 	Location string `arg:"" name:"run" help:"Run directory or s3:// URI."`
 	reportFormat
-	Out    string `placeholder:"FILE" help:"Write the page here instead of RUN/report.html, and leave the run directory unchanged."`
-	MLflow bool   `name:"mlflow" help:"Also upload the run to the MLflow server that MLFLOW_TRACKING_URI names."`
+	Out       string `placeholder:"FILE" help:"Write the page here instead of RUN/report.html, and leave the run directory unchanged."`
+	Full      bool   `help:"Print the whole report, and not only what fits 50 lines. Markdown and JSON are always whole."`
+	Replies   uint   `placeholder:"N" help:"Print only the N worst replies to the task, with their differences from the expected answers."`
+	Regressed bool   `help:"Print only the replies that training made worse; 20 unless --replies gives the number."`
+	MLflow    bool   `name:"mlflow" help:"Also upload the run to the MLflow server that MLFLOW_TRACKING_URI names."`
 }
 
 // Run prints the summary even if the page cannot be written.
@@ -29,8 +34,15 @@ func (c *reportCommand) Run(a *app) error {
 	if err != nil {
 		return exit.User(err)
 	}
+	if c.Replies > 0 || c.Regressed {
+		return c.printReplies(a, r)
+	}
 	page, pageErr := r.WritePage(a.ctx, c.Out)
-	if err := report.Print(a.out, r, c.Format); err != nil {
+	var doc report.Document = r
+	if c.Format == "text" && !c.Full {
+		doc = r.Brief()
+	}
+	if err := report.Print(a.out, doc, c.Format); err != nil {
 		return err
 	}
 	if c.MLflow {
@@ -54,6 +66,19 @@ func (c *reportCommand) Run(a *app) error {
 	return nil
 }
 
+// printReplies writes no file.
+func (c *reportCommand) printReplies(a *app, r *report.Report) error {
+	const defaultReplies = 20
+	if c.Full || c.Out != "" || c.MLflow {
+		return exit.User(errors.New("--replies and --regressed only print replies; leave out --full, --out and --mlflow"))
+	}
+	replies, err := r.Replies(cmp.Or(int(min(c.Replies, math.MaxInt32)), defaultReplies), c.Regressed)
+	if err != nil {
+		return exit.User(err)
+	}
+	return report.Print(a.out, replies, c.Format)
+}
+
 // writeServingFiles only warns of a failure, because a damaged run still has a report.
 func (c *reportCommand) writeServingFiles(a *app) {
 	written, kept, err := serving.WriteFiles(a.ctx, c.Location, false)
@@ -72,23 +97,46 @@ func (c *reportCommand) writeServingFiles(a *app) {
 }
 
 type diffCommand struct {
-	A string `arg:"" name:"run-a" help:"Baseline run: a directory or s3:// URI."`
-	B string `arg:"" name:"run-b" help:"Run to compare with it."`
+	Runs []string `arg:"" name:"run" help:"Two or more run directories or s3:// URIs. Of two, the first is the baseline, and all inputs and results are compared."`
 	reportFormat
+	Out string `placeholder:"FILE" help:"Also write an HTML page with the scores, the settings that differ and the overlaid curves."`
 }
 
 // Run succeeds whether or not the runs differ.
 func (c *diffCommand) Run(a *app) error {
-	first, errA := report.Open(a.ctx, c.A)
-	second, errB := report.Open(a.ctx, c.B)
-	if err := errors.Join(errA, errB); err != nil {
+	if len(c.Runs) < 2 {
+		return exit.User(errors.New("diff needs at least two runs; gofsdp report describes one"))
+	}
+	reports, errs := make([]*report.Report, len(c.Runs)), make([]error, len(c.Runs))
+	for i, location := range c.Runs {
+		reports[i], errs[i] = report.Open(a.ctx, location)
+	}
+	if err := errors.Join(errs...); err != nil {
 		return exit.User(err)
 	}
+	all := report.CompareAll(reports)
+	var doc report.Document = all
+	if len(reports) == 2 {
+		doc = compareTwo(reports[0], reports[1])
+	}
+	if err := report.Print(a.out, doc, c.Format); err != nil || c.Out == "" {
+		return err
+	}
+	if err := all.WritePage(a.ctx, c.Out); err != nil {
+		return exit.User(fmt.Errorf("--out: %w", err))
+	}
+	if c.Format == "text" {
+		a.printf("\nwrote %s\n", report.EscapeControls(c.Out))
+	}
+	return nil
+}
+
+func compareTwo(first, second *report.Report) *report.Diff {
 	defaults := report.Defaults{
 		Config:     config.Bind(new(config.Config)).Marshal(),
 		MicroBatch: func(batch, seqLen int) int { return train.Settings{Batch: batch}.Micro(seqLen) },
 	}
-	return report.Print(a.out, report.Compare(first, second, defaults), c.Format)
+	return report.Compare(first, second, defaults)
 }
 
 type runsCommand struct {

@@ -152,7 +152,7 @@ func (r *twinRun) checkRecord() {
 		"its drift":         !settings.Drift || run.Drift != nil || strings.Contains(run.DriftSkipped, "in time"), // on a busy machine
 		"its replay":        !r.Replay || run.Data.ReplayExamples > 0,
 		"its trained tower": r.TrainVision == (run.Model.VisionParameters > 0),
-		"a report":          pageErr == nil && strings.Contains(r.mustRun("report", "runs/twin"), "held-out"),
+		"a report":          pageErr == nil && strings.Contains(r.mustRun("report", "runs/twin", "--full"), "held-out"),
 	} {
 		if !holds {
 			r.t.Errorf("the run lacks %s", what)

@@ -219,7 +219,7 @@ func (s *suite) loraOnGPUs(t *testing.T, cluster string) {
 	expectEightRanks(t, log)
 	expect(t, log, `in adapters`, `(?m)^adapter: +runs/auto-\S+/adapter$`)
 	expect(t, s.run(t, "test ! -e runs/auto-*/model; cat runs/auto-*/config.yaml"), `precision: bf16`, `reduce_dtype: bf16`, `repeat: 2`)
-	expect(t, s.run(t, "gofsdp report runs/auto-*/"), `share of source 1`)
+	expect(t, s.run(t, "gofsdp report runs/auto-*/ --full"), `share of source 1`)
 	t.Run("DPO", func(t *testing.T) { s.continueWithDPO(t, cluster) })
 
 	expect(t, s.run(t, "mv base ~/base; gofsdp generate runs/auto-*/adapter -p Ping -n 4 2>&1"), `using /root/base\n`, `(?m)^Ping`)

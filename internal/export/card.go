@@ -1,6 +1,7 @@
 package export
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -38,21 +39,40 @@ func checkpointCard(
 	}
 	base.Layout = l
 	base.NeedsRounding = dtype == safetensors.F32 && m.Rounding().NearestLoses()
-	return modelcard.Files(kind, withServing(ctx, base, dir), modelcard.Describe(m.CardSettings(), rec))
+	return modelcard.Files(kind, o.withServing(ctx, base, dir), modelcard.Describe(m.CardSettings(), rec))
 }
 
 // withServing adds what the files of a checkpoint or an adapter say about serving it. Either may be absent.
-func withServing(ctx context.Context, base modelcard.Base, dir string) modelcard.Base {
+func (o Options) withServing(ctx context.Context, base modelcard.Base, dir string) modelcard.Base {
 	content, _ := store.ReadFile(ctx, store.Join(dir, usage.File))
-	trained, _ := usage.Parse(content)
+	trained, recorded := usage.Parse(content)
 	base.Media = trained.Media
+	if recorded {
+		trained.Prompts = cmp.Or(o.prompts, trained.Prompts)
+		base.Usage = &trained
+	}
 	content, _ = store.ReadFile(ctx, store.Join(dir, hfcache.AdapterBaseFile))
 	var identity peft.Base
 	_ = json.Unmarshal(content, &identity) // a whole model has none
 	base.ResizedVocab = identity.Vocab
+	base.QuantizedBase = identity.Quantization != ""
 	config, _ := store.ReadFile(ctx, store.Join(dir, hfcache.AdapterConfigFile))
 	base.Adapter = serving.DescribeAdapter(config)
 	return base
+}
+
+// tokenizerConfig returns the keys of usage.File that differ in an export of source.
+func (o Options) tokenizerConfig(ctx context.Context, source string) map[string]any {
+	if o.prompts == nil {
+		return usage.Migration(source)
+	}
+	r, _ := usage.Read(source)
+	if store.IsURI(source) {
+		content, _ := store.ReadFile(ctx, store.Join(source, usage.File)) // the export reads it too, and reports an error
+		r, _ = usage.Parse(content)
+	}
+	r.Prompts = o.prompts
+	return map[string]any{usage.Key: r}
 }
 
 // checkpointBase reads the license in a checkpoint. If that has none, as from an earlier release, it asks the Hub.
@@ -129,7 +149,7 @@ func adapterCard(
 	}
 	base.Layout = x.Layout
 	base.NeedsRounding = x.Type == safetensors.F32
-	return modelcard.Files(o.adapterKind(), withServing(ctx, base, f.Dir), training)
+	return modelcard.Files(o.adapterKind(), o.withServing(ctx, base, f.Dir), training)
 }
 
 // exportedTraining describes the export of a finished run, for which an earlier release wrote

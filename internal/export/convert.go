@@ -7,7 +7,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -33,7 +32,7 @@ func convertModel(ctx context.Context, dir, out string, o Options) error {
 	}
 	defer weights.Close()
 	x := hf.Export{
-		TokenizerConfig: usage.Migration(dir),
+		TokenizerConfig: o.tokenizerConfig(ctx, dir),
 
 		Config: src.Config, Type: dtype, Stochastic: o.Rounding != "nearest", Merged: hf.IsMerged(dir),
 		From: dir, Source: dir, Layout: weights.Layout(), Weight: untilDone(ctx, weights.Read),
@@ -45,7 +44,7 @@ func convertModel(ctx context.Context, dir, out string, o Options) error {
 		}
 		x.Layout.TrainedVision, x.Weight = true, untilDone(ctx, read)
 	}
-	if x.Extra, err = modelcard.ConvertedFiles(dir, dtype == safetensors.BF16); err != nil {
+	if x.Extra, err = modelcard.ConvertedFiles(dir, dtype == safetensors.BF16, o.prompts); err != nil {
 		return err
 	}
 	return checkpoint.WriteModel(ctx, out, x)

@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
 	"github.com/gofsdp/gofsdp/internal/fetch"
+	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -34,7 +35,10 @@ type Options struct {
 	Rounding    string // of bf16 weights; auto is what the run does
 	AdapterOnly bool   // the adapter instead of the merged model
 	Base        string // replaces the recorded base or source; may be empty
+	WithPrompts bool   // the export gets the system prompt and the instruction of training
 	Log         func(string, ...any)
+
+	prompts *usage.Prompts // with WithPrompts
 }
 
 // adapterKind returns what an adapter is exported as.
@@ -62,6 +66,13 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	o.Log = withoutRepeats(o.Log) // the base is resolved twice
 	if err := checkSeparate(path, path); err != nil {
 		return "", err
+	}
+	if o.WithPrompts {
+		prompts, err := trained.ReadPrompts(ctx, path)
+		if err != nil {
+			return "", fmt.Errorf("--with-prompts: %w", err)
+		}
+		o.prompts = prompts
 	}
 	if hasWeights, _ := hfcache.CheckWeights(path); hasWeights && !hasAdapter(ctx, path) {
 		return path, convertModel(ctx, path, out, o)
@@ -106,7 +117,7 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 			Stochastic: rounding.Stochastic(),
 			Extra:      checkpointCard(ctx, modelcard.Full, source, m, step, m.Layout, dtype, o),
 
-			TokenizerConfig: usage.Migration(source),
+			TokenizerConfig: o.tokenizerConfig(ctx, source),
 		})
 	}
 	files := "*"
@@ -137,7 +148,7 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	} else {
 		x, err = readCheckpoint(ctx, folder, source, state, m, o)
 	}
-	x.Model.TokenizerConfig = usage.Migration(source)
+	x.Model.TokenizerConfig = o.tokenizerConfig(ctx, source)
 	switch {
 	case err != nil:
 		return "", err

@@ -129,6 +129,9 @@ func (j Job) Prepare(ctx context.Context) (Work, error) {
 	case train.InferDrift:
 		return j.prepareDrift(ctx)
 	case train.InferTask:
+		if t.ScoresHeldOut(j.Config.Data) {
+			return j.prepareHeldOut(ctx, in)
+		}
 		return j.prepareTask(ctx, in, sendReply)
 	}
 	return j.prepareLoss(ctx, in)
@@ -234,9 +237,16 @@ func (j Job) prepareTask(ctx context.Context, in Input, sendReply func(Output) e
 	if in.GRPO != nil {
 		return j.prepareRewards(ctx, in, sendReply)
 	}
+	return j.taskWork(func(replies io.Writer, deliver func(*record.Task)) (*Pass, error) {
+		return j.Model.PrepareTask(ctx, *in.Task, *in.Rows, replies, j.report, deliver)
+	})
+}
+
+// taskWork returns the work that sends the replies and the result of the pass from prepare.
+func (j Job) taskWork(prepare func(replies io.Writer, deliver func(*record.Task)) (*Pass, error)) (Work, error) {
 	var replies bytes.Buffer
 	var result *record.Task
-	pass, err := j.Model.PrepareTask(ctx, *in.Task, *in.Rows, &replies, j.report, func(t *record.Task) { result = t })
+	pass, err := prepare(&replies, func(t *record.Task) { result = t })
 	return Work{[]*Pass{pass}, func(err error) error {
 		for row, line := range slices.Collect(bytes.Lines(replies.Bytes())) {
 			err = cmp.Or(err, j.Send(Output{Row: row, Reply: line}))

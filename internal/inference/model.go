@@ -20,6 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // defaultEvalLength is the sequence length for plain text, and the least for examples.
@@ -208,9 +209,19 @@ func (m Model) PrepareLoss(
 func (m Model) PrepareTask(
 	ctx context.Context, s task.Settings, rows data.Settings, replies io.Writer, log func(string, ...any), deliver func(*record.Task),
 ) (*Pass, error) {
+	return m.prepareTask(s, replies, log, deliver, func(input *passInput, cfg model.Config) (*task.Task, error) {
+		return s.Load(ctx, rows, input.tok, input.newTable(rows), cfg.Vocab, nil, "", log)
+	})
+}
+
+// prepareTask is PrepareTask for the task that load returns.
+func (m Model) prepareTask(
+	s task.Settings, replies io.Writer, log func(string, ...any), deliver func(*record.Task),
+	load func(*passInput, model.Config) (*task.Task, error),
+) (*Pass, error) {
 	var t *task.Task
 	return m.prepare(func(o *fsdp.Options, input *passInput, d *autoplan.Demand) (err error) {
-		if t, err = s.Load(ctx, rows, input.tok, input.newTable(rows), o.Model.Vocab, nil, "", log); err != nil {
+		if t, err = load(input, o.Model); err != nil {
 			return err
 		}
 		d.Digest = string(t.Fingerprint())
@@ -237,7 +248,7 @@ func (m Model) PrepareTask(
 		result := t.Result(nil, outcome, s.MinAccuracy)
 		task.Print(result, log)
 		deliver(result)
-		return t.WriteReplies(replies, outcome)
+		return record.WriteReplies(replies, t.Replies(outcome))
 	})
 }
 

@@ -72,7 +72,7 @@ func (in Input) FollowTraining(ctx context.Context, model Model) error {
 		if err := in.checkPrompts(ctx); err != nil {
 			return exit.User(err)
 		}
-		followed = in.followRecord(ctx, m.Record)
+		followed = append(in.followPrompts(), in.followRecord(ctx, m.Record)...)
 	}
 	if len(followed) > 0 {
 		in.Log("note: reading the rows as in training, from %s: %s", from, strings.Join(followed, ", "))
@@ -87,6 +87,18 @@ func (in Input) FollowTraining(ctx context.Context, model Model) error {
 		}
 	}
 	return nil
+}
+
+// followPrompts gives the rows the prompts that were exported with the model, if any.
+func (in Input) followPrompts() (followed []string) {
+	p := cmp.Or(in.Trained.Prompts, new(usage.Prompts))
+	if key := trained.SystemKey; p.System != "" && in.inherits(usage.Field{Key: key}) {
+		in.Rows.System, followed = p.System, append(followed, key)
+	}
+	if key := trained.InstructionKey; p.Instruction != "" && in.inherits(usage.Field{Key: key}) {
+		in.Rows.Instruction, followed = p.Instruction, append(followed, key)
+	}
+	return followed
 }
 
 // checkPrompts rejects prompts that would be read without the data.system or the instruction of a model outside its run directory.

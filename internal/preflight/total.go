@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
@@ -140,6 +141,9 @@ func (r *Report) writeTotal(w io.Writer) {
 	if r.steps == 0 {
 		fmt.Fprintf(w, "Predicted time: %s per %d steps (hardware profile %s); the number of steps depends on data that was not read\n",
 			jobtime.Format(autoplan.AssumedSteps*r.chosen.Prediction.Step), autoplan.AssumedSteps, profile)
+		if r.source.Dir == "" && r.cfg.Data.Tokenizer == data.TokenizerModel && !r.cfg.Data.Random() {
+			fmt.Fprintln(w, "  A built-in shape has no tokenizer. To count the steps, name the real model, or set data.tokenizer and data.chat_template.")
+		}
 	} else {
 		scope := "of training alone"
 		if r.cfg.Train.Generates() {

@@ -6,6 +6,7 @@
 //	result.json    the latest metrics, with Ray Train's keys (Result)
 //	progress.csv   one line of metrics per step (Progress)
 //	events.out.*   the same metrics for TensorBoard (Events)
+//	task_before.jsonl  the task's replies before training, and task_after.jsonl after it (ScoredReply)
 //	completions.jsonl  some of GRPO's groups with their rewards (Completions)
 //	logs/          rank logs and flight recorder dumps (Flight)
 //	evidence/      files that support run.json, such as NCCL logs

@@ -67,6 +67,9 @@ type WrongAnswer struct {
 	// LogProb is that of the whole reply, with its stop token. It is nil with CutOff, and in older records.
 	LogProb *float32 `json:"logprob,omitempty"`
 	CutOff  bool     `json:"cut_off,omitempty"` // a limit ended the reply
+	// Missing and Extra are as in Grade, but shortened.
+	Missing []string `json:"missing,omitempty"`
+	Extra   []string `json:"extra,omitempty"`
 }
 
 // Err returns an error if the check of a server has warnings, or the accuracy is below MinAccuracy. A nil Task passes.

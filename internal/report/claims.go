@@ -340,6 +340,10 @@ func (r *run) recoveryClaim() Claim {
 	c := notTested.because("The run never resumed from a checkpoint.").
 		next(r.advice("For a long run, set run.checkpoint.every, so that it can continue after a crash.",
 			"Set run.checkpoint.every and run.failure.max_failures, then kill a rank during a run."))
+	if every := r.config["run.checkpoint.every"]; every != "" && every != "off" {
+		c.Next = r.advice("None: checkpoints are on, and the same command resumes a run that has a run.name.",
+			"Set run.failure.max_failures, then kill a rank during a run.")
+	}
 	for i, a := range r.Attempts {
 		reached := a.LastStep
 		if a.Phases == nil && a.Outcome.State == record.Succeeded { // older records have no LastStep

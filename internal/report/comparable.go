@@ -8,11 +8,18 @@ import (
 const (
 	lossesDiffer  = "Losses are not comparable: the data, its split or its tokenization differs."
 	rewardsDiffer = "Rewards are not comparable: the prompts, the reward functions, their weights or the length limit differ."
-	tasksDiffer   = "Task accuracy is not comparable: the examples or their tokenization differ."
+	tasksDiffer   = "Task scores are not comparable: the examples or their tokenization differ."
 )
 
 // printWarnings names the results of a listing that would mislead.
 func (l Listing) printWarnings(p *printer) {
+	for _, warning := range l.warnings() {
+		p.out.WriteByte('\n')
+		p.item("Warning", warning)
+	}
+}
+
+func (l Listing) warnings() []string {
 	warnings := []string{
 		l.incomparable(lossesDiffer, func(e Entry) string { return e.DataFingerprint }),
 		l.incomparable(rewardsDiffer, func(e Entry) string { return e.RewardFingerprint }),
@@ -23,12 +30,7 @@ func (l Listing) printWarnings(p *printer) {
 			warnings = append(warnings, e.Name+": "+e.Warning)
 		}
 	}
-	for _, warning := range warnings {
-		if warning != "" {
-			p.out.WriteByte('\n')
-			p.item("Warning", warning)
-		}
-	}
+	return slices.DeleteFunc(warnings, func(w string) bool { return w == "" })
 }
 
 // incomparable returns the warning with the groups of runs that share a fingerprint, or "" if all known ones are equal.

@@ -22,6 +22,7 @@ type Diff struct {
 	Unknown  []InputChange  `json:"not_compared"` // unknown in at least one run
 	Results  []ResultChange `json:"results"`
 	Warnings []string       `json:"warnings"`
+	Scores   *Comparison    `json:"scores"`
 }
 
 // InputChange is an input's value in two runs.
@@ -50,6 +51,7 @@ type Defaults struct {
 func Compare(a, b *Report, defaults Defaults) *Diff {
 	d := &Diff{A: a.Entry, B: b.Entry, Inputs: []InputChange{}, Unknown: []InputChange{}, Results: []ResultChange{}, Warnings: []string{}}
 	d.A.Name, d.B.Name = a.location, b.location // base names are often equal
+	d.Scores = CompareAll([]*Report{a, b})
 	d.compareInputs(a.run, b.run, defaults)
 	incomparable := d.checkWorkloads(a.run, b.run)
 	for _, result := range slices.Concat(a.Results, b.Results) {
@@ -181,6 +183,9 @@ func (d *Diff) print(p *printer) {
 		{"A", d.A.Name, d.A.outcome(), fmt.Sprint(d.A.Steps), d.A.Note},
 		{"B", d.B.Name, d.B.outcome(), fmt.Sprint(d.B.Steps), d.B.Note},
 	})
+	if d.A.Score != nil || d.B.Score != nil {
+		d.Scores.printScores(p)
+	}
 	var rows [][]string
 	for _, c := range d.Inputs {
 		a, b := abbreviate(orZero(c.A)), abbreviate(orZero(c.B))

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
@@ -30,7 +31,9 @@ type Entry struct {
 	Note         string       `json:"note,omitempty"`
 	Problems     []Problem    `json:"problems,omitempty"`
 
-	// Only List sets these.
+	Score *score.Headline `json:"score,omitempty"`
+
+	// Only List and CompareAll set these.
 	HeldOutReward *float64          `json:"held_out_reward,omitempty"`
 	HeldOutLoss   *float64          `json:"held_out_loss,omitempty"`
 	TaskAccuracy  *float64          `json:"task_accuracy,omitempty"`
@@ -45,7 +48,7 @@ type Entry struct {
 func (r *run) entry() Entry {
 	e := Entry{
 		Name: r.name, State: r.state(), Started: r.Started, Model: orZero(r.Model.Source),
-		Steps: r.steps(), Note: r.Note, Problems: r.problems,
+		Steps: r.steps(), Note: r.Note, Problems: r.problems, Score: score.HeadlineOf(&r.Run),
 	}
 	if f := r.failure(); f != nil {
 		e.FailureClass = f.Class
@@ -137,6 +140,15 @@ func readEntry(read store.ReadFunc, name string) Entry {
 			return Entry{}
 		}
 	}
+	e := r.listEntry()
+	if text, err := read(configFile); err == nil {
+		e.Settings, _ = parseConfig(text) // gofsdp report names the damage
+	}
+	return e
+}
+
+// listEntry is entry with the results and their fingerprints, but without the settings.
+func (r *run) listEntry() Entry {
 	e := r.entry()
 	e.Warning = r.damageWarning()
 	if loss, ok := r.Figures.HeldOutLoss.Get(); ok {
@@ -147,9 +159,6 @@ func readEntry(read store.ReadFunc, name string) Entry {
 	}
 	if r.Task != nil {
 		e.TaskAccuracy, e.TaskFingerprint = &r.Task.Score.Accuracy, r.Task.Fingerprint
-	}
-	if text, err := read(configFile); err == nil {
-		e.Settings, _ = parseConfig(text) // gofsdp report names the damage
 	}
 	return e
 }
@@ -172,7 +181,7 @@ const rewardColumn = 5
 
 // cells returns the entry's row, with a column for each of the settings keys.
 func (e Entry) cells(keys []string, withReward bool) []string {
-	steps, reward, loss, accuracy := "-", "-", "-", "-"
+	steps, reward, loss := "-", "-", "-"
 	if e.Steps > 0 {
 		steps = strconv.Itoa(e.Steps)
 	}
@@ -182,10 +191,7 @@ func (e Entry) cells(keys []string, withReward bool) []string {
 	if e.HeldOutLoss != nil {
 		loss = Result{Value: *e.HeldOutLoss}.Text()
 	}
-	if e.TaskAccuracy != nil {
-		accuracy = percent(*e.TaskAccuracy)
-	}
-	row := []string{e.Name, timestamp(e.Started), e.outcome(), steps, e.Model, loss, accuracy}
+	row := []string{e.Name, timestamp(e.Started), e.outcome(), steps, e.Model, loss, scoreCell(e.Score), baselineCell(e.Score)}
 	if withReward {
 		row = slices.Insert(row, rewardColumn, reward)
 	}
@@ -193,6 +199,22 @@ func (e Entry) cells(keys []string, withReward bool) []string {
 		row = append(row, truncate(e.setting(key), 40))
 	}
 	return append(row, truncate(e.Note, 100))
+}
+
+func scoreCell(h *score.Headline) string {
+	if h == nil {
+		return "-"
+	} else if h.Interval == nil {
+		return h.Metric + " " + h.Text()
+	}
+	return fmt.Sprintf("%s %s (%s)", h.Metric, h.Text(), h.Range())
+}
+
+func baselineCell(h *score.Headline) string {
+	if h == nil || h.Baseline == nil {
+		return "-"
+	}
+	return score.Format(h.Metric, *h.Baseline)
 }
 
 func (e Entry) setting(key string) string {
@@ -227,16 +249,11 @@ func (l Listing) print(p *printer) {
 			problems = append(problems, []string{e.Name + "/" + problem.File, problem.Error})
 		}
 	}
-	header := []string{"Run", "Started (UTC)", "Outcome", "Steps", "Model", "Held-out loss", "Accuracy"}
+	header := []string{"Run", "Started (UTC)", "Outcome", "Steps", "Model", "Held-out loss", "Score (95% CI)", "Baseline"}
 	if withReward {
 		header = slices.Insert(header, rewardColumn, "Held-out reward")
 	}
-	for _, key := range columns { // the printer does not escape labels, and these come from files
-		if p.markdown {
-			key = strings.ReplaceAll(escapeMarkdown(key), "|", `\|`)
-		}
-		header = append(header, EscapeControls(key))
-	}
+	header = append(header, p.labels(columns)...)
 	p.table(append(header, "Note"), rows)
 	p.table([]string{"Run", "Settings that differ"}, settings)
 	p.table([]string{"Damaged file", "Problem"}, problems)

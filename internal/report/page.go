@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
@@ -18,6 +19,8 @@ import (
 var (
 	//go:embed page.html
 	pageTemplate string
+	//go:embed comparison.html
+	comparisonTemplate string
 	//go:embed page.css
 	pageStyle string
 )
@@ -25,14 +28,22 @@ var (
 // nameSegment matches a part of a metric's name, after which a line may break.
 var nameSegment = lazyregexp.New(`frac_reward_|[a-z]+_limit_|(?:call|failure|malformed)_|[^/]+/?|/`)
 
-func (r *Report) html() ([]byte, error) {
-	t, err := template.New(pageFile).Funcs(template.FuncMap{
+var pageKind = atomicfile.Kind{Name: "an HTML page", Signature: "<!doctype html>"}
+
+// parseTemplates returns the report's template, which also defines "comparison".
+func parseTemplates() (*template.Template, error) {
+	return template.New(pageFile).Funcs(template.FuncMap{
 		"class":      func(s any) string { return strings.ReplaceAll(fmt.Sprint(s), " ", "-") },
 		"confidence": score.DescribeConfidence,
 		"excerpt":    func(s string) string { return truncate(s, pageExcerpt) },
+		"score":      score.Format,
 		"segments":   func(s string) []string { return nameSegment.FindAllString(s, -1) },
 		"timestamp":  timestamp,
-	}).Parse(pageTemplate)
+	}).Parse(pageTemplate + comparisonTemplate)
+}
+
+func (r *Report) html() ([]byte, error) {
+	t, err := parseTemplates()
 	if err != nil {
 		return nil, err
 	}
@@ -44,6 +55,7 @@ func (r *Report) html() ([]byte, error) {
 		Style                    template.CSS
 		Learning, Infrastructure section
 		Replies                  *replyTable
+		TaskRows                 *rowList
 		Episodes                 []episodeGroup
 		Charts                   []chart
 		Confidence               *chart
@@ -51,7 +63,7 @@ func (r *Report) html() ([]byte, error) {
 		Bars                     []barChart
 		Groups                   []string
 	}{
-		r, &r.run.Run, template.CSS(pageStyle), learning, infrastructure, r.run.replyTable(pageExcerpt),
+		r, &r.run.Run, template.CSS(pageStyle), learning, infrastructure, r.run.replyTable(pageExcerpt), r.run.rowList(),
 		r.run.episodeGroups(pageExcerpt), r.run.learningCharts(),
 		r.run.confidenceChart(), r.run.throughputChart(), r.run.barCharts(), groups,
 	})

@@ -13,7 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
-// Document is a Report, Diff or Listing.
+// Document is a Report, a part of one, a Diff, a Comparison or a Listing.
 type Document interface{ print(*printer) }
 
 // Print writes doc as "text", "markdown" or "json".
@@ -99,6 +99,17 @@ func (p *printer) table(header []string, rows [][]string) {
 		fmt.Fprintln(w)
 	}
 	w.Flush()
+}
+
+// labels escapes the cells of a header that come from files.
+func (p *printer) labels(texts []string) (escaped []string) {
+	for _, s := range texts {
+		if p.markdown {
+			s = strings.ReplaceAll(escapeMarkdown(s), "|", `\|`)
+		}
+		escaped = append(escaped, EscapeControls(s))
+	}
+	return escaped
 }
 
 // wrappedTable is table for cells of several lines, which it wraps to fit a terminal.

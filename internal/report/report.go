@@ -28,9 +28,10 @@ type Report struct {
 	PhaseTimes     []record.Phase         `json:"phase_times,omitempty"` // of all attempts
 	EarlierStages  []string               `json:"earlier_stages,omitempty"`
 
-	Task    *record.Task        `json:"task,omitempty"`
-	Drift   *record.Drift       `json:"drift,omitempty"`
-	Sources []record.DataSource `json:"sources,omitempty"`
+	Task     *record.Task        `json:"task,omitempty"`
+	Failures *Failures           `json:"task_failures,omitempty"`
+	Drift    *record.Drift       `json:"drift,omitempty"`
+	Sources  []record.DataSource `json:"sources,omitempty"`
 
 	Rows         *rowcount.Counts `json:"rows,omitempty"`
 	DriftSkipped string           `json:"drift_skipped,omitempty"`
@@ -75,6 +76,7 @@ func newReport(r *run) *Report {
 	report.EarlierStages = r.stageNotes()
 	report.PhaseTimes = r.phaseTimes()
 	report.Task, report.Sources = r.Task, r.Data.Sources
+	report.Failures = r.failures()
 	inputs := r.inputs()
 	for _, key := range inputs.keys() {
 		report.Inputs = append(report.Inputs, Input{key.group, key.name, inputs.value(key)})
@@ -122,8 +124,7 @@ func (r *Report) WritePage(ctx context.Context, location string) (string, error)
 		return "", err
 	}
 	if location != "" && !store.IsURI(location) {
-		kind := atomicfile.Kind{Name: "an HTML page", Signature: "<!doctype html>"}
-		return location, atomicfile.WriteOutput(location, kind, atomicfile.Content(page))
+		return location, atomicfile.WriteOutput(location, pageKind, atomicfile.Content(page))
 	}
 	location = cmp.Or(location, store.Join(r.location, pageFile))
 	store.SetEncryption(store.Join(location, ".."), r.run.config["run.s3_encryption"]) // also for the serving files beside it
@@ -166,8 +167,11 @@ func seconds(s float64) string {
 	return (time.Duration(s+0.5) * time.Second).String()
 }
 
-func (r *Report) print(p *printer) {
+func (r *Report) printSummary(p *printer) {
 	p.heading(fmt.Sprintf("Run %s: %s", r.Name, r.outcome()))
+	if r.Score != nil {
+		p.item("Score", r.Score.String())
+	}
 	p.item("Summary", r.Outline())
 	p.item("Note", r.Note)
 	if f := r.Failure; f != nil {
@@ -183,6 +187,10 @@ func (r *Report) print(p *printer) {
 	for _, problem := range r.Problems {
 		p.item("Damaged", problem.File+": "+problem.Error)
 	}
+}
+
+func (r *Report) print(p *printer) {
+	r.printSummary(p)
 	learning, infrastructure := r.sections()
 	learning.print(p)
 	for _, table := range r.ScoreTables() {

@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
 // Result is one measured outcome of a run.
@@ -20,6 +21,8 @@ func (r Result) format(v float64) string {
 	switch {
 	case r.Unit == "fraction":
 		return percent(v)
+	case score.IsGraded(r.Name):
+		return score.Format(r.Name, v)
 	case r.Unit == "bytes":
 		return text.Bytes(int64(v))
 	case math.Abs(v) >= 100 && math.Abs(v) < 1e9:

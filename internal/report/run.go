@@ -34,6 +34,7 @@ type run struct {
 	config   map[string]string // by dotted key; nil if unreadable
 	problems []Problem
 	episodes []record.CompletionGroup // of the first and the last saved step
+	taskRows []TaskRow                // worst first
 }
 
 // Problem describes a missing or damaged file.
@@ -73,6 +74,7 @@ func readRun(read store.ReadFunc, name string) (*run, error) {
 	}
 	r.addProblem(configFile, err)
 	r.readEpisodes(read)
+	r.readTaskRows(read)
 	return r, nil
 }
 

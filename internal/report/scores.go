@@ -2,14 +2,21 @@ package report
 
 import (
 	"fmt"
+	"math"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // ScoreTables returns the details of the task's score, and the held-out loss by source.
 func (r *Report) ScoreTables() []score.Table {
-	return append(score.TaskTables(r.Task), score.SourceTables(r.Sources, r.run.dpo)...)
+	tables := append(score.TaskTables(r.Task), score.SourceTables(r.Sources, r.run.dpo)...)
+	if t := r.Failures.table(math.MaxInt); t != nil {
+		return slices.Insert(tables, 0, *t)
+	}
+	return tables
 }
 
 // taskResults returns the accuracy, and the main score of each kind of answer.
@@ -49,7 +56,27 @@ func (r *run) taskResults() []Result {
 			fmt.Sprintf("of %d expected; %d extra", s.Expected, s.Extra),
 		})
 	}
-	return all
+	return withGradedScore(all, t)
+}
+
+// withGradedScore moves the task's score with partial credit to the front of its results, and gives it its interval.
+func withGradedScore(all []Result, t *record.Task) []Result {
+	g := t.Graded
+	if g == nil {
+		return all
+	}
+	graded := Result{Name: g.Metric, Value: g.Value, Unit: "ratio", Basis: text.Count(t.Examples, "example")}
+	if g.Metric == score.PointAccuracy {
+		graded.Unit = "fraction"
+	}
+	if i := slices.IndexFunc(all, func(r Result) bool { return r.Name == g.Metric }); i >= 0 {
+		graded = all[i]
+		all = slices.Delete(all, i, i+1)
+	}
+	if g.Interval != nil {
+		graded.Range, graded.Basis = g.Interval[:], "95% interval; "+graded.Basis
+	}
+	return slices.Insert(all, 0, graded)
 }
 
 func (r *run) sourceResults() (all []Result) {

@@ -1,6 +1,7 @@
 package train
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"math"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
@@ -255,6 +257,26 @@ func (r *Recorder) SetVideoDamage(d record.VideoDamage) {
 	if d.Clips > 0 {
 		r.last["damaged_clips"], r.last["repeated_frames"] = float64(d.Clips), float64(d.RepeatedFrames)
 	}
+}
+
+// WriteHeadline adds a run's headline score to TensorBoard's events, as score/METRIC with its interval and baseline.
+func (r *Recorder) WriteHeadline(run *record.Run) (err error) {
+	h := score.HeadlineOf(run)
+	if h == nil {
+		return nil
+	}
+	tag, now := "score/"+strings.ReplaceAll(h.Metric, " ", "_"), time.Now()
+	if h.Before != nil {
+		err = r.events.Scalars(int64(h.BeforeStep), now, record.Metrics{tag: *h.Before})
+	}
+	m := record.Metrics{tag: h.Value}
+	if h.Interval != nil {
+		m[tag+"_low"], m[tag+"_high"] = h.Interval[0], h.Interval[1]
+	}
+	if h.Baseline != nil {
+		m[tag+"_baseline"] = *h.Baseline
+	}
+	return errors.Join(err, r.events.Scalars(int64(cmp.Or(run.ExportedStep, r.step)), now, m))
 }
 
 // Close writes the last result, marked done, and makes all files durable.

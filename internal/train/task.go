@@ -20,6 +20,7 @@ type taskEvaluation struct {
 	task.Settings
 	rows   *task.Task    // nil: none
 	before *task.Outcome // nil: not measured
+	latest *task.Outcome // of this attempt's last evaluation, until TakeTaskReplies
 }
 
 // loadTask reads and checks the run's task, if it has one. The task shares the
@@ -69,8 +70,11 @@ func (t *taskEvaluation) evaluateBefore(ctx context.Context, e *fsdp.Engine, fro
 			log("task: the checkpoint has no accuracy before training for these examples")
 			return nil
 		}
-	} else if t.before, err = t.rows.Evaluate(ctx, e, false, log); err != nil {
-		return err
+	} else {
+		if t.before, err = t.rows.Evaluate(ctx, e, false, log); err != nil {
+			return err
+		}
+		t.latest = t.before
 	}
 	log("task accuracy before training: %v", t.before)
 	return nil
@@ -104,9 +108,20 @@ func (t *taskEvaluation) evaluateAfter(
 	if err != nil {
 		return nil, err
 	}
+	t.latest = after
 	result := t.rows.Result(t.before, after, t.MinAccuracy)
 	task.Print(result, log)
 	return result, nil
+}
+
+// TakeTaskReplies returns the replies of EvaluateTaskBefore or EvaluateTask, whichever has just generated some, or nil.
+func (r *Run) TakeTaskReplies() []record.ScoredReply {
+	t := &r.task
+	if t.latest == nil {
+		return nil
+	}
+	defer func() { t.latest = nil }()
+	return t.rows.Replies(t.latest)
 }
 
 func orDiscard(log func(string, ...any)) func(string, ...any) {

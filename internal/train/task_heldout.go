@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -39,6 +40,18 @@ func heldOutTask(
 	}
 	log("warning: train.task.held_out is skipped: %v", err)
 	return nil, nil
+}
+
+// ScoresHeldOut reports whether the settings are those of eval --held-out, whose rows come from the run of its model.
+func (s Settings) ScoresHeldOut(rows data.Settings) bool {
+	return s.Inference == InferTask && s.Task.HeldOut && len(rows.Path) == 0
+}
+
+// WholeHeldOutTask returns the task of train.task.held_out without the limits on its time. d is from OpenData.
+func (w Work) WholeHeldOutTask(ctx context.Context, d *data.Data) (*task.Task, error) {
+	s := w.Train.Task
+	s.Limit = cmp.Or(s.Limit, math.MaxInt32)
+	return s.LoadHeldOut(ctx, w.Data, d, findThinking(w.Data, d).trained())
 }
 
 // HeldOutTaskSize describes train.task.held_out for planning. It has no rows if the run would have no such
@@ -107,7 +120,10 @@ func (t *taskEvaluation) fit(ctx context.Context, e *fsdp.Engine, from *Resume, 
 	if e.Plan.GPU {
 		rule += ", and " + samplelimit.GPURule
 	}
-	log("task: scoring %d of %s, because the task and the samples take at most %s; train.task.limit sets the number",
+	if rows == samplelimit.MinTaskRows {
+		rule += fmt.Sprintf(", but at least %d short answers are scored whatever their time", rows)
+	}
+	log("task: scoring %d of %s, because the task and the samples take at most %s; train.task.limit sets the number, and gofsdp eval --held-out scores all later",
 		rows, Number(all, "held-out row"), rule)
 	t.rows.Keep(rows)
 	if rows == 0 {

@@ -10,8 +10,8 @@ import (
 // A prompt is given to the model again, by eval and by servers, so it keeps the URLs that have no credential.
 
 // promptKeys are the last parts of the config keys and JSON fields that hold text for or from a model.
-var promptKeys = strings.Fields(`system instruction prompt prompts text completion chosen rejected each answer
-	request tools variables expected got content reasoning_content arguments`)
+var promptKeys = strings.Fields(`system instruction prompt prompts text completion chosen rejected each answer question missing extra
+	request tools variables expected got reply content reasoning_content arguments`)
 
 var (
 	word = lazyregexp.New(`[^\s"]+`)

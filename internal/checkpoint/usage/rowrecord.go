@@ -42,6 +42,8 @@ type Record struct {
 	// HasSystem and HasInstruction say that the prompts had those.
 	HasSystem      bool `json:"system,omitempty"`
 	HasInstruction bool `json:"instruction,omitempty"`
+	// Prompts has their text. Only gofsdp checkpoint export --with-prompts sets it.
+	Prompts *Prompts `json:"prompts,omitempty"`
 	// HiddenTokens is set if the model writes tokens that servers drop from replies. StopTokens end its replies.
 	// Both cover all stages of its training.
 	HiddenTokens bool     `json:"hidden_tokens,omitempty"`
@@ -51,6 +53,12 @@ type Record struct {
 	Media `json:"-"`
 	// Thinking is the mode of most rows, or "".
 	Thinking chat.Thinking `json:"-"`
+}
+
+// Prompts is the fixed text of a model's prompts.
+type Prompts struct {
+	System      string `json:"system,omitempty"`
+	Instruction string `json:"instruction,omitempty"` // a value of data.instruction
 }
 
 // Replies is what a server must know of the model's replies. Each field is from the latest stage whose rows show it.

@@ -2,6 +2,7 @@ package score
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/record"
 )
@@ -27,7 +28,7 @@ const PointAccuracy = "point accuracy"
 
 // Metrics returns the scores in s that a constant reply cannot raise above their baseline. s is a score of t.
 func Metrics(t *record.Task, s record.TaskScore) []Metric {
-	all := []Metric{{"accuracy", s.Accuracy, t.MajorityBaseline, t.Examples}}
+	all := []Metric{{Accuracy, s.Accuracy, t.MajorityBaseline, t.Examples}}
 	if d := s.Labels; d != nil {
 		all = append(all, Metric{MacroF1, d.MacroF1, d.Baseline, t.Examples})
 	}
@@ -58,6 +59,11 @@ func Metrics(t *record.Task, s record.TaskScore) []Metric {
 // BeatsBaseline reports whether the value exceeds the baseline by more than a rounding error.
 func (m Metric) BeatsBaseline() bool { return m.Value > m.Baseline+1e-9 }
 
+// IsGraded reports whether the named metric can be that of a record.GradedScore.
+func IsGraded(metric string) bool {
+	return slices.Contains([]string{ChrF, ItemF1, BoxF1, SpanIoU, PointAccuracy}, metric)
+}
+
 // Maximum returns the best value of the named metric.
 func Maximum(metric string) float64 {
 	if metric == ChrF {
@@ -73,6 +79,8 @@ func Format(metric string, value float64) string {
 		return fmt.Sprintf("%.1f", value)
 	case ItemF1, BoxF1, MacroF1, SpanIoU:
 		return fmt.Sprintf("%.3f", value)
+	case MeanReward, Loss:
+		return fmt.Sprintf("%.4f", value)
 	}
 	return fmt.Sprintf("%.1f%%", 100*value)
 }

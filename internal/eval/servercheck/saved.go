@@ -8,6 +8,7 @@ import (
 	"path"
 
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
@@ -112,7 +113,7 @@ func (c Check) compareWithSaved(answered []row) *record.ServerComparison {
 		Rows:         len(paired),
 		SameAnswers:  len(paired) - len(filter(paired, row.differsFromSaved)),
 		SavedCorrect: len(filter(paired, func(r row) bool { return r.saved.Correct })),
-		TaskChange:   task.PairedChange(before, after),
+		TaskChange:   *score.PairedChange(before, after),
 		Graded:       c.Task.CompareVerdicts(indices, saved, served),
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
 
@@ -78,12 +79,20 @@ func (t *Task) mostConfident(o *Outcome, wrong []int) []record.WrongAnswer {
 	wrong = slices.SortedStableFunc(slices.Values(wrong), func(a, b int) int {
 		return cmp.Compare(o.replies[b].whole.confidence(), o.replies[a].whole.confidence())
 	})
-	answers := make([]record.WrongAnswer, min(len(wrong), wrongSamples))
+	const maxCharacters, maxItems = 160, 20
+	answers, grader := make([]record.WrongAnswer, min(len(wrong), wrongSamples)), t.grader(o)
 	for k, i := range wrong[:len(answers)] {
-		x := t.examples[i]
+		x, grade := t.examples[i], t.grade(grader, o, i)
+		expected, got := score.MarkDifference(x.Answer, o.answers[i].text)
 		answers[k] = record.WrongAnswer{
-			Where: x.Where, Prompt: abbreviate(cmp.Or(x.UserText, t.withoutTemplateTokens(x))), Expected: abbreviate(x.Answer),
-			Got: abbreviate(o.answers[i].text), CutOff: o.replies[i].whole.cutOff,
+			Where: x.Where, Prompt: abbreviate(cmp.Or(x.UserText, t.withoutTemplateTokens(x))), CutOff: o.replies[i].whole.cutOff,
+			Expected: expected.Shorten(maxCharacters).String(), Got: got.Shorten(maxCharacters).String(),
+		}
+		for _, item := range grade.Missing[:min(len(grade.Missing), maxItems)] {
+			answers[k].Missing = append(answers[k].Missing, abbreviate(item))
+		}
+		for _, item := range grade.Extra[:min(len(grade.Extra), maxItems)] {
+			answers[k].Extra = append(answers[k].Extra, abbreviate(item))
 		}
 		if !answers[k].CutOff {
 			answers[k].LogProb = new(o.replies[i].whole.logProb)

@@ -33,13 +33,14 @@ type Outcome struct {
 	influence []float32
 	// answers are the parts of the replies that were compared. Both are nil after DecodeOutcome.
 	replies, answers []reply
+	parsed           []score.Answer // answers; likewise
 }
 
 // Evaluate runs the model on all examples. It is collective; if ctx ends on any
 // rank, all return a context error. log receives occasional progress lines. With
 // advise, it looks for a setting that explains most wrong answers, which may generate more.
 func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log func(string, ...any)) (*Outcome, error) {
-	g := &group{Engine: e, log: log, lastLog: time.Now()}
+	g := &group{Engine: e, log: log, lastLog: time.Now(), percent: -1}
 	hash := float64(binary.LittleEndian.Uint32(t.Fingerprint()))
 	if g.sum(math.Abs(g.broadcast(0, hash)-hash)) > 0 {
 		g.fail(errors.New("the task's examples differ between ranks; put the same file on every node"))
@@ -93,6 +94,7 @@ func (t *Task) compare(replies []reply) *Outcome {
 			got[i] = parseAnswer(o.answers[i].text)
 		}
 	})
+	o.parsed = got
 	t.summarize(o, want, got)
 	return o
 }
@@ -105,6 +107,7 @@ type group struct {
 	err     error
 	log     func(string, ...any)
 	lastLog time.Time
+	percent int // that was last logged
 }
 
 func (g *group) fail(err error) { g.err = cmp.Or(g.err, err) }
@@ -124,8 +127,8 @@ func (g *group) broadcast(root int, x float64) float64 {
 }
 
 func (g *group) logProgress(done, total int) {
-	if progress.Due(g.lastLog.Add(logInterval)) {
-		g.log("task: %d%% evaluated", 100*done/max(total, 1))
-		g.lastLog = time.Now()
+	if percent := 100 * done / max(total, 1); percent != g.percent && progress.Due(g.lastLog.Add(logInterval)) {
+		g.log("task: %d%% evaluated", percent)
+		g.lastLog, g.percent = time.Now(), percent
 	}
 }

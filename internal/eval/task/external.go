@@ -19,7 +19,7 @@ func (t *Task) Question(i int) *data.Question { return &t.examples[i].Question }
 // IsFreeText reports whether most answers are sentences, which a good reply need not match.
 func (t *Task) IsFreeText() bool { return t.graded == score.ChrF }
 
-// Verdict is a scored reply, with the field names of WriteReplies.
+// Verdict is a scored reply, with the field names of record.ScoredReply.
 type Verdict struct {
 	Reply   string `json:"reply"`
 	Answer  string `json:"answer"`
@@ -37,9 +37,6 @@ func (v *Verdict) SameAnswer(other *Verdict) bool {
 	a, b := parseAnswer(v.Answer), parseAnswer(other.Answer)
 	return a.Kind() != score.Text && (score.Match(a, b) || score.Match(b, a))
 }
-
-// PairedChange compares which examples two sets of replies got right.
-func PairedChange(before, after []bool) record.TaskChange { return *pairedChange(before, after) }
 
 // CompareVerdicts returns the graded score of after and its paired change from before, or nil if the task has
 // none. Both have a verdict for each of the examples with these indices.

@@ -48,6 +48,10 @@ func (s Settings) Read(
 	return s.newTask(reader.Read(ctx, rows, tok), rows, tok, stops, trained)
 }
 
+// ErrNoHeldOutRows is the error of LoadHeldOut for data without a held-out row to score.
+var ErrNoHeldOutRows = errors.New("no held-out row has a prompt and an answer within data.sequence_length; " +
+	"set data.holdout, data.validation or train.task.path")
+
 // LoadHeldOut reads the held-out rows of d, which was opened with the settings rows.
 func (s Settings) LoadHeldOut(ctx context.Context, rows data.Settings, d *data.Data, thinking chat.Thinking) (*Task, error) {
 	if s.Automatic() {
@@ -55,7 +59,7 @@ func (s Settings) LoadHeldOut(ctx context.Context, rows data.Settings, d *data.D
 	}
 	t, err := s.newTask(s.Reader(thinking, nil).HeldOut(ctx, rows, d), rows, d.Tokenizer, d.StopTokens(), TrainedAnswers(d))
 	if errors.Is(err, ErrNoRows) {
-		err = errors.New("no held-out row has a prompt and an answer within data.sequence_length; set data.holdout, data.validation or train.task.path")
+		err = ErrNoHeldOutRows
 	} else if err == nil && s.Automatic() {
 		t.LimitReplies()
 	}

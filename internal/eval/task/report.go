@@ -2,12 +2,12 @@ package task
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
-	"encoding/json"
 	"fmt"
-	"io"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/base/parallel"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -46,7 +46,7 @@ func (t *Task) Result(before, after *Outcome, minAccuracy float64) *record.Task 
 		r.Metric = "multiple_choice"
 	}
 	if before != nil {
-		r.Before, r.Change = new(before.Score()), pairedChange(before.correct, after.correct)
+		r.Before, r.Change = new(before.Score()), score.PairedChange(before.correct, after.correct)
 		r.Change.SameReplies = before.digest != nil && bytes.Equal(before.digest, after.digest)
 	}
 	_, r.DistinctPrompts = t.promptGroups()
@@ -95,6 +95,9 @@ func Print(r *record.Task, log func(string, ...any)) {
 			confidence = " (" + confidence + ")"
 		}
 		log("    expected %q, got %q%s", w.Expected, w.Got, confidence)
+		for _, line := range score.DescribeItems(w.Missing, w.Extra) {
+			log("    %s", line)
+		}
 	}
 	log("task accuracy: %s", formatScore(r.Score, r.Examples))
 	if c := r.Change; c != nil {
@@ -122,30 +125,39 @@ func Print(r *record.Task, log func(string, ...any)) {
 	}
 }
 
-// savedReply is one line of the output of WriteReplies.
-type savedReply struct {
-	Where    string  `json:"where"`
-	Prompt   string  `json:"prompt"`
-	Expected string  `json:"expected"`
-	Reply    string  `json:"reply"`
-	Answer   string  `json:"answer"` // the part of Reply that was compared
-	Correct  bool    `json:"correct"`
-	CutOff   bool    `json:"cut_off"` // Reply and LogProb lack a stop token
-	LogProb  float32 `json:"logprob"`
+// Replies returns each example's reply with its grade. o must come from Evaluate.
+func (t *Task) Replies(o *Outcome) []record.ScoredReply {
+	grader, replies := t.grader(o), make([]record.ScoredReply, len(t.examples))
+	parallel.For(0, len(replies), func(i int) {
+		x, whole := t.examples[i], o.replies[i].whole
+		replies[i] = record.ScoredReply{
+			Where: x.Where, Prompt: x.Prompt, Expected: x.Answer, Reply: whole.text, Answer: o.answers[i].text,
+			Correct: o.correct[i], CutOff: whole.cutOff, LogProb: whole.logProb, Grade: t.grade(grader, o, i),
+		}
+		if question := cmp.Or(x.UserText, t.withoutTemplateTokens(x)); question != x.Prompt {
+			replies[i].Question = question
+		}
+	})
+	return replies
 }
 
-// WriteReplies writes each example's reply as a line of JSON. o must come from Evaluate.
-func (t *Task) WriteReplies(w io.Writer, o *Outcome) error {
-	out := json.NewEncoder(w)
-	out.SetEscapeHTML(false)
-	for i, x := range t.examples {
-		r := o.replies[i].whole
-		err := out.Encode(savedReply{x.Where, x.Prompt, x.Answer, r.text, o.answers[i].text, o.correct[i], r.cutOff, r.logProb})
-		if err != nil {
-			return err
-		}
+func (t *Task) grader(o *Outcome) score.Grader {
+	want, _ := t.wanted()
+	g := score.Grader{Metric: t.mainMetric(o), ListUnit: score.ListUnit(want)}
+	if t.hasLabels {
+		g.IsLabel = func(answer string) bool { return t.known[answer] > 0 }
 	}
-	return nil
+	return g
+}
+
+// grade names a cut-off reply as such only if it could have become right. A wrong label is cut off where the longest ends.
+func (t *Task) grade(g score.Grader, o *Outcome, i int) record.Grade {
+	grade := g.Grade(t.examples[i].want, o.parsed[i], o.correct[i], t.examples[i].freeText)
+	if o.replies[i].whole.cutOff && (grade.Failure == score.InvalidJSON || grade.Failure == score.EmptyReply ||
+		grade.Failure != "" && t.format.extracts() && o.replies[i].cutOff()) {
+		grade.Failure = score.CutOff
+	}
+	return grade
 }
 
 // abbreviate drops the middle of a long text. It keeps more of the end, where a

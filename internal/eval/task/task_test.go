@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
 // newTask builds a task with a byte tokenizer and one example per answer.
@@ -87,7 +88,7 @@ func TestChoicesArePackedWithOnlyTheChoiceAsTargets(t *testing.T) {
 func TestConfidenceIntervals(t *testing.T) {
 	before := slices.Concat(slices.Repeat([]bool{true}, 5), make([]bool, 95))
 	after := slices.Concat(make([]bool, 80), slices.Repeat([]bool{true}, 20))
-	change := pairedChange(before, after)
+	change := score.PairedChange(before, after)
 	if change.Improved != 20 || change.Regressed != 5 || change.Difference != 0.15 {
 		t.Errorf("change = %+v", change)
 	}

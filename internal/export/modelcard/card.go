@@ -2,7 +2,7 @@
 // and carries the base model's license along. It must not know the network.
 //
 // A card is published, so it is built only from numbers, fixed text, and names that match a
-// strict pattern. Paths, templates, prompts and notes are never copied into it.
+// strict pattern. Paths, templates, prompts and notes are never copied into it, apart from usage.Prompts on request.
 package modelcard
 
 import (
@@ -85,7 +85,8 @@ func Files(kind Kind, b Base, t Training) map[string][]byte {
 	}
 	var card bytes.Buffer
 	front, _ := yaml.Marshal(m) // strings always encode
-	fmt.Fprintf(&card, "---\n%s---\n\n# %s\n\n%s, trained with gofsdp from %s.%s%s\n%s", front, b.title(), descriptions[kind], b.origin(), b.parts(kind)+b.serving(kind), b.terms(), t.sections)
+	fmt.Fprintf(&card, "---\n%s---\n\n# %s\n\n%s, trained with gofsdp from %s.%s%s\n%s", front, b.title(), descriptions[kind], b.origin(),
+		b.parts(kind)+b.serving(kind), b.terms(), b.example(kind, t)+t.sections)
 	files := map[string][]byte{hfcache.CardFile: card.Bytes()}
 	maps.Copy(files, b.files)
 	return files

@@ -54,6 +54,10 @@ type Base struct {
 	Adapter serving.Adapter
 	// ResizedVocab is the size to which an adapter grows the vocabulary, or 0.
 	ResizedVocab int
+	// QuantizedBase says that the adapter was trained on a base with quantized weights.
+	QuantizedBase bool
+	// Usage is the export's record of its rows, or nil.
+	Usage *usage.Record
 }
 
 // ReadBase describes pretrained weights that were loaded from weightsDir, which need not
@@ -191,8 +195,9 @@ func ReadTraining(dir string) (t Training, ok bool) {
 	}
 	t.objective = card.first("tags", objective)
 	t.datasets = slices.DeleteFunc(card.fields["datasets"], func(id string) bool { return !hubID.MatchString(id) })
-	if i := strings.Index(card.body, "\n## "); i >= 0 {
-		t.sections = earlierAdapterFlags.ReplaceAllString(card.body[i:], "")
+	body := strings.Replace(card.body, usageHeading, "", 1) // the first section, which depends on the kind of the export
+	if i := strings.Index(body, "\n## "); i >= 0 {
+		t.sections = earlierAdapterFlags.ReplaceAllString(body[i:], "")
 	}
 	return t, true
 }

@@ -15,6 +15,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
+const servingHeading = "\n## Serving\n"
+
 // servingSection returns the flags that servers need, and says which parts of the prompt the card leaves out.
 // It returns "" for a model that was trained on plain text.
 func servingSection(settings map[string]string, r *record.Run) string {
@@ -22,7 +24,8 @@ func servingSection(settings map[string]string, r *record.Run) string {
 	if d.Serving == (record.Serving{}) && d.EnableThinking == "" && settings["data.system"] == "" && !hasPromptFormat(settings) {
 		return ""
 	}
-	out := "\n## Serving\n\nScores of generated replies are from greedy decoding without a repetition penalty. Servers sample by default, which can lower them."
+	out := servingHeading + "\nScores of generated replies are from greedy decoding without a repetition penalty. " +
+		"Servers sample by default, which can lower them."
 	if d.Serving.System != "" || settings["data.system"] != "" {
 		out += " Requests need the system prompt of training."
 	}
@@ -32,7 +35,7 @@ func servingSection(settings map[string]string, r *record.Run) string {
 	if d.Serving.ToolFormat != "" {
 		out += " The model was trained to call tools."
 	}
-	out += " Prompts are not shown here; `serving.md` in the run directory has an example request.\n\n"
+	out += " Only an export with `--with-prompts` includes the prompts. `serving.md` in the run directory has an example request.\n\n"
 	if flags := serving.VLLMFlags(d); flags != nil {
 		out += "- vLLM: " + code(strings.Join(flags, " ")) + "\n"
 	}
@@ -52,7 +55,8 @@ const roundingParagraph = "\n\nThe weights are in float32. vLLM and llama.cpp's 
 	"To serve it in 16 bits, convert it first: `gofsdp checkpoint export MODEL rounded --precision bf16`."
 
 // ConvertedFiles returns the card and the license files for a copy of the model in dir. rounded means that the copy is in bf16.
-func ConvertedFiles(dir string, rounded bool) (map[string][]byte, error) {
+// prompts may be nil.
+func ConvertedFiles(dir string, rounded bool, prompts *usage.Prompts) (map[string][]byte, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
@@ -66,8 +70,11 @@ func ConvertedFiles(dir string, rounded bool) (map[string][]byte, error) {
 			return nil, err
 		}
 	}
-	if card, ok := files[hfcache.CardFile]; ok && rounded {
-		files[hfcache.CardFile] = bytes.Replace(card, []byte(roundingParagraph), nil, 1)
+	if card, ok := files[hfcache.CardFile]; ok {
+		if rounded {
+			card = bytes.Replace(card, []byte(roundingParagraph), nil, 1)
+		}
+		files[hfcache.CardFile] = []byte(withPrompts(string(card), prompts))
 	}
 	return files, nil
 }

@@ -18,7 +18,7 @@ var datasetLinkPattern = "\\[`(" + idPattern + ")`\\]\\(" + regexp.QuoteMeta(hub
 var (
 	stageHeading = lazyregexp.New(`^## (Stage \d+|Data)$`)
 	settingRow   = lazyregexp.New("^\\| `([\\w.]+)` \\| `(\\w[\\w.+ -]*)` \\|$")
-	resultLine   = lazyregexp.New(`^(These are the weights of step|- It ended with step|- Held-out|- Task accuracy|- Warning:|- This stage resumed) [\w .,:;%()+-]*$`)
+	resultLine   = lazyregexp.New(`^(These are the weights of step|- It ended with step|- Held-out|- Task accuracy|- Task score:|- Warning:|- This stage resumed) [\w .,:;%()+-]*$`)
 	datasetLink  = lazyregexp.New(datasetLinkPattern)
 	dataLine     = lazyregexp.New("^Trained on ([\\w .,:;'`()-]|" + datasetLinkPattern + ")*$")
 )

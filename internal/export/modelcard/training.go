@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
@@ -101,7 +102,7 @@ func (t *Training) describeData(settings map[string]string, r *record.Run) strin
 		out += fmt.Sprintf(" Each epoch also had %d examples with the base model's own replies to general prompts.", n)
 	}
 	if settings["data.system"] != "" {
-		out += " Chats without a system prompt were given one, which is not shown here."
+		out += " Chats without a system prompt were given one."
 	}
 	if note := ThinkingNote(r.Data); note != "" {
 		out += "\n\nThinking: " + note + "."
@@ -248,23 +249,13 @@ func taskResult(r *record.Run) string {
 	if t == nil {
 		return ""
 	}
-	metric, before := "exact match", ""
-	if t.Metric == "multiple_choice" {
-		metric = "multiple choice"
+	line := fmt.Sprintf("- Task score: %s.", score.TaskHeadline(t))
+	if t.Graded != nil {
+		line += fmt.Sprintf(" %.1f%% of the replies match exactly.", 100*t.Score.Accuracy)
+	} else if t.Metric == "multiple_choice" {
+		line += " The most likely choice counts as the answer."
 	}
-	if t.Before != nil {
-		before = fmt.Sprintf(", against %.1f%% before training", 100*t.Before.Accuracy)
-	}
-	var graded string
-	if g := t.Graded; g != nil {
-		graded = fmt.Sprintf(" With partial credit, %s is %.3g", g.Metric, g.Value)
-		if g.Before != nil {
-			graded += fmt.Sprintf(", against %.3g before training", *g.Before)
-		}
-		graded += "."
-	}
-	return fmt.Sprintf("- Task accuracy (%s, %s): %.1f%% (95%% interval %.1f%% to %.1f%%)%s.%s%s\n", metric, text.Count(t.Examples, "example"),
-		100*t.Score.Accuracy, 100*t.Score.Interval[0], 100*t.Score.Interval[1], before, graded, leakage(r.Data.LeakedTaskRows, "task prompt"))
+	return line + leakage(r.Data.LeakedTaskRows, "task prompt") + "\n"
 }
 
 // AddTask atomically appends r.Task to the results of the card in dir, which was written

@@ -72,6 +72,7 @@ func (m Model) guide() string {
 	m.writeOllama(p)
 	m.writeRequest(p)
 	m.writeCheck(p)
+	m.writeQuantization(p)
 	return p.String()
 }
 
@@ -133,6 +134,16 @@ func (m Model) adapterFlags() (flags []string) {
 
 func (m Model) isQwen35() bool { return strings.HasPrefix(m.Family, "qwen3_5") }
 
+// conversion returns the command that writes tuned.gguf with weights of that type.
+func (m Model) conversion(weightType string) string {
+	dir, _ := m.fullModel()
+	line := converter + dir + " --outtype " + weightType + " --outfile tuned.gguf"
+	if m.isQwen35() { // its draft layer is untrained or missing
+		line += " --no-mtp"
+	}
+	return line
+}
+
 func (m Model) writeConversion(p *page) {
 	if LlamaObstacle(m.Data, m.TrainedTokenizer) != "" { // then Ollama cannot serve it either
 		return
@@ -148,11 +159,7 @@ func (m Model) writeConversion(p *page) {
 	)
 	p.paragraph("## GGUF")
 	dir, commands := m.fullModel()
-	conversion := converter + dir + " --outtype bf16 --outfile tuned.gguf"
-	if m.isQwen35() { // its draft layer is untrained or missing
-		conversion += " --no-mtp"
-	}
-	commands = append(commands, conversion)
+	commands = append(commands, m.conversion("bf16"))
 	if m.ImageTokens > 0 {
 		commands = append(commands, converter+dir+" --mmproj --outtype bf16 --outfile mmproj.gguf")
 	}
@@ -207,12 +214,16 @@ func (m Model) writeOllama(p *page) {
 	}
 }
 
-func (m Model) writeCheck(p *page) {
+func (m Model) evalCommand() string {
 	dir := "adapter"
 	if m.Adapter == nil {
 		dir, _ = m.fullModel()
 	}
-	eval := "gofsdp eval " + dir + " TEST_FILE --task"
+	return "gofsdp eval " + dir + " TEST_FILE --task"
+}
+
+func (m Model) writeCheck(p *page) {
+	eval := m.evalCommand()
 	p.paragraph("## Check")
 	if m.Data.Serving.Agent.Function {
 		p.paragraph("Run your agent with the server's URL and the model `tuned`, and compare its reward with that of `gofsdp eval --episode`.")
@@ -227,4 +238,21 @@ func (m Model) writeCheck(p *page) {
 	p.paragraph("`TEST_FILE` has prompts with their answers. The second command compares the server's replies with those of the first, and names the cause of a difference.\n" +
 		"It reads no weights. For a large model, run the first as `gofsdp deploy eval`.")
 	p.code("sh", eval+" --replies replies.jsonl", command(eval+" --against replies.jsonl", "--server "+serverURL+" --server-model tuned"))
+}
+
+func (m Model) writeQuantization(p *page) {
+	if LlamaObstacle(m.Data, m.TrainedTokenizer) != "" {
+		return
+	}
+	p.paragraph("## Quantized GGUF")
+	p.paragraph("With 8-bit weights, the file has about half the size. Once the server works, stop it, replace the file, and start it as above:")
+	p.code("sh", m.conversion("q8_0"))
+	p.paragraph("For 4-bit weights, run `llama-quantize tuned.gguf small.gguf Q4_K_M` on the bf16 file, and rename `small.gguf` to `tuned.gguf`.")
+	if m.Data.Serving.Agent.Function || m.Episodes {
+		p.paragraph("Quantizing changes some replies, and can undo a small fine-tune. Repeat the check above.")
+		return
+	}
+	p.paragraph("Quantizing changes some replies, and can undo a small fine-tune. Score the server, and compare the result with that of the check above.\n" +
+		"`--min-accuracy FRACTION` makes a lower accuracy an error.")
+	p.code("sh", command(m.evalCommand(), "--server "+serverURL+" --server-model tuned"))
 }

@@ -39,6 +39,7 @@ type Model struct {
 	ConfigErr   error  // why a config beside the model was not used
 	System      string // data.system, or the system prompt that the rows share
 	Instruction rowdecode.Instruction
+	Data        record.Data
 	redacted    []string // record.Run.Redacted
 }
 
@@ -53,7 +54,30 @@ func Load(ctx context.Context, name, local string) (m Model) {
 	}
 	m.Record, m.Recorded = usage.Read(dir)
 	m.readRun(ctx, name, maxStages)
+	if p := m.Prompts; m.Run == nil && p != nil {
+		m.System, m.Instruction = p.System, rowdecode.ParseInstruction(p.Instruction)
+	}
 	return m
+}
+
+// ReadPrompts returns the prompts of a run directory, of a checkpoint or an export in one, or of an export that has them.
+func ReadPrompts(ctx context.Context, path string) (*usage.Prompts, error) {
+	var m Model
+	path = strings.TrimRight(path, "/")
+	if dir, base := filepath.Split(path); strings.HasPrefix(base, "checkpoint_") {
+		m.readRunIn(ctx, dir, "model", maxStages)
+	} else {
+		m.readRunIn(ctx, path+"/", "model", maxStages)
+	}
+	if m.Run == nil {
+		m = Load(ctx, path, path)
+	}
+	if m.Run == nil && m.Prompts == nil {
+		return nil, cmp.Or(m.ConfigErr, fmt.Errorf("%q is not in a run directory, which has the prompts; name the run", path))
+	} else if m.Lacks(SystemKey) || m.Lacks(InstructionKey) {
+		return nil, fmt.Errorf("a prompt in %q has %s in place of a credential, so it must not be shared", m.ConfigFile, redact.Mark)
+	}
+	return &usage.Prompts{System: m.System, Instruction: m.Instruction.String()}, nil
 }
 
 // Stages returns m and the local models that it was trained from, latest first, as far as they are in their run directories.
@@ -85,6 +109,11 @@ func (m *Model) readRun(ctx context.Context, name string, stages int) {
 		}
 	}
 	dir, base := filepath.Split(strings.TrimRight(name, "/"))
+	m.readRunIn(ctx, dir, base, stages)
+}
+
+// readRunIn is readRun for the export base in dir, which is empty or ends with a slash.
+func (m *Model) readRunIn(ctx context.Context, dir, base string, stages int) {
 	file := dir + "config.yaml"
 	text, err := store.ReadFile(ctx, file)
 	if err != nil {
@@ -110,10 +139,11 @@ func (m *Model) readRun(ctx context.Context, name string, stages int) {
 	}
 	var run struct {
 		Redacted []string
-		Data     struct{ Serving record.Serving }
+		Data     record.Data
 	}
 	_ = json.Unmarshal(content, &run) // an unreadable record counts as an old one
 	m.Run, m.ConfigFile, m.redacted = &cfg, file, run.Redacted
+	m.Data = run.Data
 	m.System = cmp.Or(run.Data.Serving.System, cfg.Data.System)
 	m.Instruction = usage.SharedInstruction(cfg.Data)
 	if m.Instruction.IsZero() && stages > 1 {
@@ -150,6 +180,8 @@ func (m Model) Lacks(key string) bool {
 		return m.IsRedacted(key, m.System)
 	case m.Run != nil:
 		return m.IsRedacted(key, m.Instruction.Before+m.Instruction.After)
+	case m.Prompts != nil:
+		return false
 	case key == SystemKey:
 		return m.HasSystem || slices.Contains(m.Settings, SystemKey)
 	}

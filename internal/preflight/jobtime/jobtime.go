@@ -320,6 +320,9 @@ func (e *estimator) export() {
 		write = s3Rate
 		what = strings.Replace(what, ", if the disk has room,", "", 1) + ", straight to S3"
 	}
+	if plan.Adapter != nil && e.Config.Train.ExportsModel() {
+		what += "; train.lora.merge=false leaves that model out"
+	}
 	seconds := max(bytes/e.out.rate(write), bytes*e.out.rate(cost)/float64(e.CPUs))
 	e.add(progress.Export, seconds, "%s: %s", text.Bytes(e.ExportBytes), what)
 }

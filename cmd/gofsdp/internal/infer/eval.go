@@ -19,6 +19,7 @@ import (
 // Eval is the command eval.
 type Eval struct {
 	EvalFlags
+	HeldOut     bool `group:"measure" help:"Score all rows that the model's run held out, as --task does. The model may also be a run directory, and the run's data must be unchanged."`
 	serverFlags `group:"server"`
 	rankFlags   `group:"ranks"`
 }
@@ -27,7 +28,7 @@ type Eval struct {
 type EvalFlags struct {
 	modelFlags     `group:"inference"`
 	DataFlags      `group:"inference"`
-	Text           []string `arg:"" optional:"" help:"Files, directories or globs to evaluate; none with --drift."`
+	Text           []string `arg:"" optional:"" help:"Files, directories or globs to evaluate; none with --drift or --held-out."`
 	SequenceLength int      `group:"measure" default:"0" help:"Tokens per sequence when measuring the loss. With 0, a run's own files use its training length. For other files, it holds the longest example, within the model's limit. Plain text uses 512, or the training length if that is longer and the run kept its rows whole."`
 
 	Drift bool `group:"measure" help:"Measure how the replies to built-in general prompts differ from those of the base. The model may also be a run directory. A full model outside its run directory needs --base."`
@@ -64,9 +65,10 @@ func (c *EvalFlags) generates() bool {
 
 func setsData(assignment string) bool { return strings.HasPrefix(assignment, "data.") }
 
-func (c *EvalFlags) check() error {
+// check returns the first mistake in the flags. heldOut is --held-out, which deploy eval lacks.
+func (c *EvalFlags) check(heldOut bool) error {
 	switch {
-	case !c.Drift && c.Text == nil:
+	case !c.Drift && !heldOut && c.Text == nil:
 		return errors.New("name the files to evaluate after the model, or add --drift")
 	case c.Drift && (c.Text != nil || c.generates() || c.Tool != nil || c.SequenceLength != 0 || slices.ContainsFunc(c.Set, setsData)):
 		return errors.New("--drift has built-in prompts, so it takes no files, --task, tools, rewards or settings of data; run eval twice")
@@ -116,10 +118,28 @@ func (c *EvalFlags) job(a Console) inferenceJob {
 	return j
 }
 
+// checkHeldOut rejects what would change the rows of --held-out, or how they are answered.
+func (c *Eval) checkHeldOut(k *kong.Context) error {
+	flag := givenFlag(k, "drift", "server", "format", "chat", "sequence-length", "tool", "environment", "episode", "reward")
+	switch {
+	case !c.HeldOut:
+		return nil
+	case c.Text != nil || slices.ContainsFunc(c.Set, setsData):
+		return errors.New("--held-out reads the run's own data, so it takes no files or settings of data; for other rows, use --task")
+	case flag != "":
+		return fmt.Errorf("--held-out cannot be combined with %s; run eval twice, or name files and use --task", flag)
+	}
+	return nil
+}
+
 // Run prints the loss and bits per byte, the task accuracy, the mean reward, or the drift.
 func (c *Eval) Run(a Console, k *kong.Context) error {
-	if err := cmp.Or(c.checkServer(k), errors.Join(c.EvalFlags.check(), c.rankFlags.check())); err != nil {
+	c.Task = c.Task || c.HeldOut
+	if err := cmp.Or(c.checkHeldOut(k), c.checkServer(k), errors.Join(c.EvalFlags.check(c.HeldOut), c.rankFlags.check())); err != nil {
 		return exit.User(err)
+	}
+	if c.HeldOut {
+		c.Model = inference.ExportOf(a.Context, c.Model)
 	}
 	j := c.job(a)
 	if c.Ranks != nil {

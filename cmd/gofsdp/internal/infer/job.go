@@ -38,6 +38,7 @@ var inferenceKeys = map[string]string{
 	"ranks": "scaling.num_workers", "nodes": "scaling.nodes", "mesh": "scaling.sharding.mesh", "strategy": "scaling.sharding.strategy",
 	"environment": "train.grpo.environment_factory",
 	"episode":     "train.grpo.episode",
+	"held-out":    "train.task.held_out",
 }
 
 // inferenceDefaults apply to such a run unless a flag sets their key.
@@ -230,7 +231,7 @@ func (c *GenerateFlags) Deploy(a Console, k *kong.Context, tokens *int, d Deploy
 
 // Deploy runs deploy eval.
 func (c *EvalFlags) Deploy(a Console, k *kong.Context, d Deployment) error {
-	if err := c.check(); err != nil {
+	if err := c.check(false); err != nil {
 		return exit.User(err)
 	}
 	return c.job(a).deploy(a, k, "eval", d)

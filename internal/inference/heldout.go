@@ -1,0 +1,74 @@
+package inference
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
+	"github.com/gofsdp/gofsdp/internal/fetch"
+	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
+	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/model"
+)
+
+// prepareHeldOut is eval --held-out. It splits the data of the model's run again, and scores all of the held-out rows.
+func (j Job) prepareHeldOut(ctx context.Context, in Input) (Work, error) {
+	if in.Trained.Run == nil {
+		return Work{}, exit.User(fmt.Errorf("--held-out: %q is neither a run directory nor its model or adapter; name one, or the files to evaluate",
+			j.Config.Model))
+	}
+	w := train.Work{Data: in.Trained.Run.Data, Train: in.Trained.Run.Train}
+	w.Train.Task = heldOutSettings(w.Train.Task, j.Config.Train.Task, in)
+	// The model's files have the tokenizer and the chat template of training, and replay only adds training rows.
+	w.Data.Tokenizer, w.Data.ChatTemplate = data.TokenizerModel, ""
+	w.Data.Replay, w.Data.ReplayPrompts = 0, nil
+	w.Data.CacheDir = j.Rows.CacheDir
+	unreadable := func(err error) error {
+		return fmt.Errorf("--held-out reads the data that %q names, with relative paths from this directory: %w", in.Trained.ConfigFile, err)
+	}
+	if err := fetch.Data(ctx, &w.Data, &w.Train.Task.Path, j.Log); err != nil {
+		return Work{}, exit.User(unreadable(err))
+	}
+	load := func(input *passInput, cfg model.Config) (*task.Task, error) {
+		w.Data = input.settings(w.Data)
+		d, err := w.OpenData(ctx, cfg, input.tok, nil)
+		if err != nil {
+			return nil, unreadable(err)
+		}
+		input.dataset, input.images = d, d.Images
+		now := d.HeldOut.Tokens()
+		if d.Prompts != nil {
+			now = grpo.PromptTokens(d.Prompts.HeldOut)
+		}
+		if tokens, known := in.Trained.Data.HeldOutTokens.Get(); known && tokens != now {
+			return nil, fmt.Errorf("--held-out: the run's data has changed, so these rows may have been trained on: it held out %d tokens, and now %d; "+
+				"restore the files, or name files of new rows with --task", tokens, now)
+		}
+		t, err := w.WholeHeldOutTask(ctx, d)
+		if errors.Is(err, task.ErrNoHeldOutRows) {
+			err = errors.New("--held-out: the run held out no row with a prompt and an answer; name the files to evaluate")
+		}
+		return t, err
+	}
+	return j.taskWork(func(replies io.Writer, deliver func(*record.Task)) (*Pass, error) {
+		return j.Model.prepareTask(w.Train.Task, replies, j.report, deliver, load)
+	})
+}
+
+// heldOutSettings returns the run's way to score a reply, with the flags of eval on top.
+func heldOutSettings(run, flags task.Settings, in Input) task.Settings {
+	run.Limit, run.Batch, run.MinAccuracy = flags.Limit, flags.Batch, flags.MinAccuracy
+	run.MaxNewTokens = cmp.Or(flags.MaxNewTokens, run.MaxNewTokens)
+	run.Think = run.Think || flags.Think
+	run.Aliases = run.Aliases || flags.Aliases
+	if in.isExplicit("train.task.answer_marker") || flags.AnswerPattern != "" {
+		run.AnswerMarker, run.AnswerPattern = flags.AnswerMarker, flags.AnswerPattern
+	}
+	return run
+}

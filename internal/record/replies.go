@@ -1,0 +1,65 @@
+package record
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+)
+
+// The files with the replies to a run's task. Each line is a ScoredReply, in the order of the rows.
+const (
+	TaskBeforeFile = "task_before.jsonl" // of the initial weights
+	TaskAfterFile  = "task_after.jsonl"  // of the exported weights
+)
+
+// ScoredReply is a reply to a task's example. It is also a line of eval --replies.
+type ScoredReply struct {
+	Where    string  `json:"where"`
+	Prompt   string  `json:"prompt"` // with the chat template
+	Expected string  `json:"expected"`
+	Reply    string  `json:"reply"`
+	Answer   string  `json:"answer"` // the part of Reply that was compared
+	Correct  bool    `json:"correct"`
+	CutOff   bool    `json:"cut_off"` // Reply and LogProb lack a stop token
+	LogProb  float32 `json:"logprob"`
+
+	Question string `json:"question,omitempty"` // the user's text in Prompt, unless that is all of it
+	Grade
+}
+
+// Grade says how good one reply is, and what is wrong with it.
+type Grade struct {
+	// Score is the row's own value of the task's headline metric. For accuracy, it is 0 or 1.
+	Score   float64 `json:"score"`
+	Failure string  `json:"failure,omitempty"` // its kind, such as "missing items"; empty for a correct reply
+	// Missing and Extra are the items of lists, or the fields of an object, that only the expected answer or the reply has.
+	Missing []string `json:"missing,omitempty"`
+	Extra   []string `json:"extra,omitempty"`
+}
+
+// WriteReplies writes a line of JSON for each reply.
+func WriteReplies(w io.Writer, replies []ScoredReply) error {
+	out := json.NewEncoder(w)
+	out.SetEscapeHTML(false)
+	for _, r := range replies {
+		if err := out.Encode(r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ParseReplies reverses WriteReplies.
+func ParseReplies(content []byte) (replies []ScoredReply, _ error) {
+	for in := json.NewDecoder(bytes.NewReader(content)); ; {
+		var r ScoredReply
+		if err := in.Decode(&r); errors.Is(err, io.EOF) {
+			return replies, nil
+		} else if err != nil {
+			return nil, fmt.Errorf("line %d is malformed", len(replies)+1)
+		}
+		replies = append(replies, r)
+	}
+}
