@@ -195,7 +195,7 @@ func (e estimator) addRealSizes(seconds map[string]float64, roofline float64) {
 func TestFullCheckFitsTimeLimit(t *testing.T) {
 	testtier.Long(t)
 	const limit = 10 * 60 // the default of --within
-	manual, err := os.ReadFile("../../docs/guides/gpus.md")
+	manual, err := os.ReadFile("README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -223,7 +223,7 @@ func TestFullCheckFitsTimeLimit(t *testing.T) {
 			t.Errorf("%s: the check is estimated at %.0f s, and its limit is %d s", name, total, limit)
 		}
 		if claim := fmt.Sprintf("about %.0f minutes on a %s", total/60, name); name == "g6.12xlarge" && !strings.Contains(string(manual), claim) {
-			t.Errorf("docs/guides/gpus.md does not say %q", claim)
+			t.Errorf("README.md does not say %q", claim)
 		}
 	}
 }

@@ -31,6 +31,9 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 		return nil, row.Bad(err)
 	}
 	best := found[0]
+	if err := p.checkTokenColumns(f, best, row.Keys()); err != nil {
+		return nil, err
+	}
 	p.layout = &best
 	if len(found) > 1 && !((p.settings.promptsOnly() || p.settings.Tools) && (best.Name == "templated" || best.Name == "prompt")) {
 		p.logOnce("warning: %s has both %s and %s columns; using %[2]s (set data.rows to choose)", f.path, best.Name, found[1].Name)

@@ -3,6 +3,10 @@ package data
 import (
 	"errors"
 	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/data/columns"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
@@ -66,9 +70,33 @@ func (p *pass) readTokenImages(d *document) error {
 	return nil
 }
 
-// tokenizerAudit finds ids that another tokenizer has made. They decode to text that this one would split differently:
+// checkTokenColumns returns an error if the layout would train other tokens than the columns of a tokenized row ask for.
+func (p *pass) checkTokenColumns(f *file, layout rowdecode.Layout, keys []string) error {
+	if !slices.Contains(keys, columns.TokenLayout.Prompt) || p.settings.Allows(AllowUnusedData) || p.Unanswered {
+		return nil
+	}
+	for _, key := range keys {
+		switch isKnown := slices.Contains(columns.TokenLayout.Optional, key); {
+		case !selectsTokens.MatchString(key) || key == "attention_mask" || key == "special_tokens_mask":
+		case layout.Name == columns.TokenRows && !isKnown:
+			return Refusal(AllowUnusedData, fmt.Sprintf(`%s has the column %.40q beside "input_ids", which is not read; `+
+				`if it selects the trained tokens, name it "labels" or "loss_mask"`, f.path, key))
+		case layout.Name != columns.TokenRows && isKnown && isAuto(p.settings.Rows) && !p.settings.Template.IsSet():
+			return fmt.Errorf(`%s has both "input_ids" with %q, and the columns %q; set data.rows to tokens, or to the layout of the text`,
+				f.path, key, layout.Columns)
+		}
+	}
+	return nil
+}
+
+var selectsTokens = lazyregexp.New(`(?i)^labels?(_ids)?$|mask|weights$`)
+
+// tokenizerAudit finds replies that never stop, and ids that another tokenizer has made. They decode to text that this one would split differently:
 // 7% to 21% of the tokens between SmolLM2's and SmolLM3's vocabularies.
-type tokenizerAudit struct{ rows, tokens, foreign int }
+type tokenizerAudit struct {
+	rows, tokens, foreign int
+	endless, stopped      int // replies
+}
 
 func (a *tokenizerAudit) add(t *tokenizer.Tokenizer, row *rowdecode.Tokens) {
 	const maxRows = 64
@@ -77,6 +105,11 @@ func (a *tokenizerAudit) add(t *tokenizer.Tokenizer, row *rowdecode.Tokens) {
 		return
 	}
 	a.rows++
+	if row.Stops {
+		a.stopped++
+	} else if 0 < row.Reply.Start && row.Reply.Start < row.Reply.End {
+		a.endless++
+	}
 	a.tokens += len(row.IDs)
 	again := map[int32]int{}
 	for _, id := range t.Encode(nil, string(t.Decode(nil, row.IDs))) {
@@ -92,6 +125,10 @@ func (a *tokenizerAudit) add(t *tokenizer.Tokenizer, row *rowdecode.Tokens) {
 }
 
 func (a tokenizerAudit) report(path string, c *corpus) {
+	if a.endless > 0 && a.stopped == 0 {
+		c.gate(AllowTemplateMismatch)("warning: the labels of %s train no token that ends a reply, so the model will not learn to stop; "+
+			"give each reply's end token its own id as the label", path)
+	}
 	if 20*a.foreign > a.tokens {
 		c.gate(AllowOtherTokenizer)("warning: the token ids of %s seem to be another model's: this tokenizer would not give %d%% of them for their text; "+
 			"tokenize with this model's tokenizer", path, 100*a.foreign/a.tokens)

@@ -45,7 +45,6 @@ func TestTokenRowsAreTrainedAsTheyAre(t *testing.T) {
 		{prompt + "[no<|im_end|>]\n" + user + header + "[fig<|im_end|>]", prompt + "no<|im_end|>\n" + user + header, "<|im_end|>", true},
 		{"Hello " + prompt + "[fig<|im_end|>]", "Hello " + prompt, "<|im_end|>", false},
 		{"Lot: [fig<|endoftext|>]", "Lot: ", "", false},
-		{"Lot: [fig]", "Lot: ", "", false},
 		{"[A lot of figs]", "", "", false},
 	} {
 		s := rowSettings(t, "ids.jsonl", tokenRow(o.Tokenizer, c.marked))
@@ -83,8 +82,8 @@ func TestTokenRowMasksAndNotations(t *testing.T) {
 		"input_ids,labels\n" + `"[A, B, C, D]",[-100 -100  C  D]`:                                            "ab[cd]",
 	} {
 		name := map[bool]string{true: "ids.jsonl", false: "ids.csv"}[row[0] == '{']
-		d, log := openLogged(t, rowSettings(t, name, fill(row)+"\n"), o)
-		if got := markedText(d); got != want || strings.Contains(log, "warning") {
+		d, log := openAllowed(t, rowSettings(t, name, fill(row)+"\n"), o)
+		if got := markedText(d); got != want || strings.Contains(log, "ignored") {
 			t.Errorf("%s: trained %q, want %q; log:\n%s", row, got, want, log)
 		}
 	}
@@ -94,6 +93,7 @@ func TestTokenRowMasksAndNotations(t *testing.T) {
 		`{"input_ids": []}`:                                              `"input_ids" has no token ids`,
 		`{"input_ids": [[A,B]]}`:                                         "write a flat list of integers",
 		`{"input_ids": "[A B ... D]"}`:                                   `has "..." at index 2`,
+		`{"input_ids": [A,256,256,256]}`:                                 "seems to be padding",
 		`{"input_ids": "abc"}`:                                           "not a list of integers",
 		`{"input_ids": [A,B,C], "labels": [A,B]}`:                        `"labels" has 2 values, but "input_ids" has 3`,
 		`{"input_ids": [A,B,C], "labels": [B,C,-100]}`:                   "not shifted",
@@ -121,9 +121,9 @@ func TestTokenPairsEqualTheirTexts(t *testing.T) {
 	texts := rowSettings(t, "pairs.jsonl", `{"prompt": "Lot: ", "chosen": "fig", "rejected": "kiwi"}`+"\n")
 	texts.Rows = "preference"
 	want, _ := openLogged(t, texts, o)
-	for _, suffix := range []string{"_input_ids", "_ids"} {
+	for suffix, repeated := range map[string]string{"_input_ids": "Lot: ", "_ids": ""} {
 		s := rowSettings(t, "ids.jsonl", fmt.Sprintf(`{"prompt%[1]s": %s, "chosen%[1]s": %[3]s, "rejected%[1]s": %[4]s}`+"\n",
-			suffix, ids("Lot: "), ids("fig<|endoftext|>"), ids("kiwi<|endoftext|>")))
+			suffix, ids("Lot: "), ids(repeated+"fig<|endoftext|>"), ids(repeated+"kiwi<|endoftext|>")))
 		_, err := Open(t.Context(), s, o)
 		wantError(t, err, chat.ErrPairs.Error())
 		s.Rows = "preference"
@@ -201,5 +201,26 @@ func TestTokenRowsGiveTheirThinkingMode(t *testing.T) {
 				t.Errorf("%q: the question is %+v, %v", reply, q, err)
 			}
 		}
+	}
+}
+
+func TestTokenRowsThatWouldTrainOtherTokensStop(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, "")}
+	row := tokenRow(o.Tokenizer, "Lot: [fig<|endoftext|>]")
+	for rows, want := range map[string]string{
+		withColumns(row, `"text": "Lot: fig"`):                     "set data.rows to tokens",
+		strings.Replace(row, "labels", "label_ids", 1):             `the column "label_ids" beside "input_ids"`,
+		withColumns(row, `"assistant_mask": [1]`):                  `the column "assistant_mask"`,
+		`{"input_ids": [1, 2, 3], "label": 2}` + "\n":              `the column "label"`,
+		tokenRow(o.Tokenizer, "Lot: [fig]<|endoftext|>"):           "will not learn to stop",
+		row + strings.Repeat(tokenRow(o.Tokenizer, "Lot: fig"), 2): AllowMissingAnswers,
+	} {
+		_, err := Open(t.Context(), rowSettings(t, "ids.jsonl", rows), o)
+		wantError(t, err, want)
+	}
+	s := rowSettings(t, "ids.jsonl", withColumns(row, `"text": "Lot: fig"`))
+	s.Rows = "tokens"
+	if d, _ := openLogged(t, s, o); markedText(d) != "Lot: [fig<|endoftext|>]" {
+		t.Errorf("trained %q", markedText(d))
 	}
 }

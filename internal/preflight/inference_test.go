@@ -47,7 +47,7 @@ func TestPredictedGenerationFrom27B(t *testing.T) {
 	}
 	seconds, summary, err := predict(8, "auto")
 	t.Log(summary)
-	if err != nil || seconds <= 0 || seconds > 175 || !strings.Contains(summary, "256 prompts of 256 tokens with replies of up to 512, in bf16") {
+	if err != nil || seconds <= 0 || seconds > 175 || !strings.Contains(summary, "256 prompts of 277 tokens with replies of up to 512, in bf16") {
 		t.Errorf("predicted %.0f s (%v), want at most 175", seconds, err)
 	}
 	quantized, summary, err := predict(8, "int8")

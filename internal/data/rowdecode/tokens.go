@@ -23,6 +23,7 @@ type Tokens struct {
 	IDs     []int32 // with one pad token for each image
 	Trained []bool
 	Reply   chat.Span // the last trained reply, in IDs; all of them for plain text
+	Stops   bool      // the reply ends with a stop token
 	// ImageTokens is the number of pad tokens that the row had for each image.
 	ImageTokens []int
 }
@@ -122,7 +123,24 @@ func (x *Decoder) decodeTokens(d *Document) error {
 	if t.IDs == nil {
 		return errors.New(`column "attention_mask" is 0 for every token`)
 	}
+	if x.trainsPadding(t) {
+		return errors.New(`the row trains a run of one special token, which seems to be padding; remove it, or add the column "attention_mask"`)
+	}
+	if !slices.Contains(t.Trained[1:], true) && !x.Unanswered {
+		d.Missing = EmptyLeftOut
+		return ErrNoAnswer
+	}
 	return x.setTokens(d, t)
+}
+
+// trainsPadding reports whether t begins or ends with several trained copies of a special token.
+func (x *Decoder) trainsPadding(t Tokens) bool {
+	const run = 3
+	isPadding := func(at int) bool {
+		isOther := func(id int32) bool { return id != t.IDs[at] }
+		return x.Tokenizer.Special(t.IDs[at]) && !slices.ContainsFunc(t.IDs[at:at+run], isOther) && !slices.Contains(t.Trained[at:at+run], false)
+	}
+	return x.Tokenizer != nil && len(t.IDs) > run && (isPadding(0) || isPadding(len(t.IDs)-run))
 }
 
 // trainedTokens applies the labels and the masks of the current row. Without any, all tokens are trained.
@@ -178,6 +196,9 @@ func (x *Decoder) decodeTokenPair(d *Document, l columns.Layout) error {
 		answer, err := x.tokenIDs(column)
 		if err != nil {
 			return err
+		}
+		if len(answer) > len(prompt) && slices.Equal(answer[:len(prompt)], prompt) { // as in the rows of TRL's CPO and ORPO
+			answer = answer[len(prompt):]
 		}
 		trained := append(make([]bool, len(prompt)), slices.Repeat([]bool{true}, len(answer))...)
 		return x.setTokens(d, Tokens{IDs: slices.Concat(prompt, answer), Trained: trained})

@@ -25,7 +25,10 @@ func (x *Decoder) setTokens(d *Document, t Tokens) error {
 	template, _ := x.ChatTemplate() // a base model has none
 	t.Reply = x.findReply(t, template)
 	d.Prompt = string(x.Tokenizer.Decode(nil, t.IDs[:t.Reply.Start]))
-	d.Text = string(x.Tokenizer.Decode(nil, x.withoutStop(t.IDs[t.Reply.Start:t.Reply.End], template)))
+	reply := x.withoutStop(t.IDs[t.Reply.Start:t.Reply.End], template)
+	d.Text = string(x.Tokenizer.Decode(nil, reply))
+	t.Stops = len(reply) < t.Reply.End-t.Reply.Start
+	hasSystem := strings.Contains(d.Prompt, x.Options.System)
 	switch {
 	case t.Reply.Start == 0:
 		d.Kind = PlainText
@@ -35,7 +38,7 @@ func (x *Decoder) setTokens(d *Document, t Tokens) error {
 			x.recoverChat(d, template)
 		}
 	}
-	if x.Options.System != "" {
+	if !hasSystem {
 		d.Chat.Ignored = []string{"data.system, because token ids are used as they are"}
 	}
 	return nil
