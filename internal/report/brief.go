@@ -41,8 +41,9 @@ func (b brief) print(p *printer) {
 	}
 	if t := b.Failures.table(maxKinds); t != nil {
 		parts = append(parts, func(p *printer) { p.heading(t.Title); p.table(t.Header, t.Rows) })
-		if worst := b.run.taskRows[0]; worst.Failure != "" {
-			parts = append(parts, b.run.viewOf(worst, excerpt).print)
+		isMostCommon := func(row TaskRow) bool { return row.Failure == b.Failures.Kinds[0].Kind }
+		if i := slices.IndexFunc(b.run.taskRows, isMostCommon); i >= 0 {
+			parts = append(parts, b.run.viewOf(b.run.taskRows[i], excerpt).print)
 		}
 	}
 	room := briefLines - bytes.Count(footer.out.Bytes(), []byte("\n"))

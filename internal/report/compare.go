@@ -113,6 +113,9 @@ func (c *Comparison) rank() {
 		return
 	}
 	c.Best = c.Runs[best].Name
+	if s := c.Runs[best].Score; s.Baseline != nil && s.Value <= *s.Baseline {
+		c.Warnings = append(c.Warnings, "Even the best run does not beat the baseline.")
+	}
 }
 
 // scoreFingerprint is equal for runs whose headline scores cover the same rows.

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/parallel"
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -153,8 +154,9 @@ func (t *Task) grader(o *Outcome) score.Grader {
 // grade names a cut-off reply as such only if it could have become right. A wrong label is cut off where the longest ends.
 func (t *Task) grade(g score.Grader, o *Outcome, i int) record.Grade {
 	grade := g.Grade(t.examples[i].want, o.parsed[i], o.correct[i], t.examples[i].freeText)
-	if o.replies[i].whole.cutOff && (grade.Failure == score.InvalidJSON || grade.Failure == score.EmptyReply ||
-		grade.Failure != "" && t.format.extracts() && o.replies[i].cutOff()) {
+	isIncomplete := grade.Failure == score.InvalidJSON || grade.Failure == score.TooShort ||
+		strings.HasPrefix(strings.TrimSpace(t.examples[i].Answer), o.answers[i].text) || t.format.extracts() && o.replies[i].cutOff()
+	if grade.Failure != "" && o.replies[i].whole.cutOff && isIncomplete {
 		grade.Failure = score.CutOff
 	}
 	return grade
