@@ -46,14 +46,17 @@ func (r *Rendering) renderReplies(visit func(Reply)) error {
 	if r.t.dialect().thinking.inText != "" {
 		slices.SortStableFunc(trained, func(a, b int) int { return cmp.Compare(r.t.ReplyThinking(r.c, a), r.t.ReplyThinking(r.c, b)) })
 	}
-	rewritten := false
+	rewritten, windowed := false, r.windowedReplies()
 	for n, i := range trained {
 		if n >= maxPrompts {
 			visit(r.asPrinted(i, rewritten))
 			continue
 		}
-		reply, err := r.Reply(i)
-		if err != nil {
+		var reply Reply
+		var err error
+		if w, ok := windowed[i]; ok {
+			reply = w.reply(i)
+		} else if reply, err = r.Reply(i); err != nil {
 			return err
 		}
 		rewritten = rewritten || !strings.HasPrefix(r.Text, reply.Text)
@@ -83,34 +86,45 @@ func (r Rendering) Reply(i int) (Reply, error) {
 	if i == 0 { // a greeting answers no prompt
 		return r.asPrinted(i, false), nil
 	}
+	reply, prompt, err := r.replyIn(i, r.t.ReplyThinking(r.c, i))
+	if err == nil && prompt.turns == nil {
+		return r.asPrinted(i, true), nil
+	}
+	return reply, err
+}
+
+// replyIn is Reply in a thinking mode, and also returns the prompt. That is zero, as is the reply, if the template
+// rejects the messages up to i, or does not print it. r need not be rendered yet.
+func (r Rendering) replyIn(i int, mode Thinking) (_ Reply, prompt Rendering, err error) {
 	c, d := r.c, r.t.dialect().thinking
-	c.Messages, c.thinking = c.Messages[:i], r.t.ReplyThinking(c, i)
-	prompt, err := r.t.trace(c, r.values, true)
+	c.Messages, c.thinking = c.Messages[:i], mode
+	prompt, err = r.t.trace(c, r.values, true)
 	last := r // with the reply as its last message
-	reusable := i+1 == len(r.c.Messages) && (c.thinking == r.c.thinking || d.inText == "" && strings.HasPrefix(r.Text, prompt.Text))
+	reusable := r.turns != nil && i+1 == len(r.c.Messages) &&
+		(c.thinking == r.c.thinking || d.inText == "" && strings.HasPrefix(r.Text, prompt.Text))
 	if err == nil && !reusable {
 		c.Messages = r.c.Messages[:i+1]
 		last, err = r.t.trace(c, r.values, false)
 		last.continues = i+1 < len(r.c.Messages)
 	}
 	if jinja.IsFatal(err) {
-		return Reply{}, err
+		return Reply{}, Rendering{}, err
 	} else if err != nil || last.turns[i].Start == last.turns[i].End {
-		return r.asPrinted(i, true), nil
+		return Reply{}, Rendering{}, nil
 	}
 	if start := last.turns[i].Start; prompt.Text == last.Text[:start] && last.bodyStart(i) > start {
-		return last.asPrinted(i, false), nil // the template has no generation prompt, so its users append the header
+		return last.asPrinted(i, false), prompt, nil // the template has no generation prompt, so its users append the header
 	}
 	target, ok := last.targetAfter(prompt)
 	if !ok {
-		return last.asPrinted(i, true), nil
+		return last.asPrinted(i, true), prompt, nil
 	}
 	if m := r.c.Messages[i]; d.strips && !strings.Contains(target, thinkEnd) && m.HasReasoning() {
 		if opening := prompt.generationPrompt(); !strings.Contains(opening, thinkStart) && !strings.Contains(opening, thinkEnd) {
 			target = thinkStart + "\n" + closeThinkBlock(m, target, "\n")
 		}
 	}
-	return Reply{Message: i, Text: prompt.Text + target, Start: len(prompt.Text)}, nil
+	return Reply{Message: i, Text: prompt.Text + target, Start: len(prompt.Text)}, prompt, nil
 }
 
 // generationPrompt returns what the template printed after its last message.
