@@ -82,6 +82,9 @@ func (p *Pass) planAlone() (*fsdp.Plan, error) {
 
 func (p *Pass) loadAlone() error {
 	plan, err := p.planAlone()
+	if err == nil {
+		plan, err = p.model.Env.WidenForExperts(plan)
+	}
 	if err == nil && p.adapter != nil {
 		err = p.adapter.VerifyBase(context.Background(), p.input.src.Dir, p.weights)
 	}

@@ -108,20 +108,50 @@ func (env RankEnv) WidenPrefill(plan *fsdp.Plan, info device.Info) (*fsdp.Plan, 
 	return wide, nil
 }
 
+// fullestOf returns the plan by which all ranks decide how to use spare memory.
+func fullestOf(plan *fsdp.Plan) (*fsdp.Plan, error) {
+	if plan.Mesh.Size() == 1 {
+		return plan, nil
+	}
+	first := plan.Options
+	first.Rank = 0
+	return fsdp.FullestPlan(first)
+}
+
+// WidenForExperts is decode.WidenForExperts for this rank. A plan that trains gets only the rows that fit in the
+// memory of its training activations, so that it stays as predicted.
+func (env RankEnv) WidenForExperts(plan *fsdp.Plan) (*fsdp.Plan, error) {
+	if !decode.HasExpertPrefill(plan.Options) {
+		return plan, nil
+	}
+	fullest, err := fullestOf(plan)
+	if err != nil {
+		return nil, err
+	}
+	var spare int64
+	if env.SpareBytes != nil && !plan.Train {
+		spare = env.SpareBytes(fullest)
+	}
+	wide := decode.WidenForExperts(fullest, spare, fsdp.FullestPlan)
+	if wide == fullest {
+		return plan, nil
+	} else if fullest == plan {
+		return wide, nil
+	}
+	o := plan.Options
+	o.Decoding = wide.Decoding
+	return fsdp.NewPlan(o)
+}
+
 // keepImageActivations returns plan with the fullest rank's spare memory for a trained vision encoder's activations.
 func (env RankEnv) keepImageActivations(plan *fsdp.Plan) (*fsdp.Plan, error) {
 	if env.SpareBytes == nil || !plan.Images.Train {
 		return plan, nil
 	}
 	o := plan.Options
-	fullest := plan
-	if o.Mesh.Size() > 1 {
-		first := o
-		first.Rank = 0
-		var err error
-		if fullest, err = fsdp.FullestPlan(first); err != nil {
-			return nil, err
-		}
+	fullest, err := fullestOf(plan)
+	if err != nil {
+		return nil, err
 	}
 	o.Images.KeepBytes = env.SpareBytes(fullest)
 	if o.Images.KeepBytes == 0 {
@@ -138,6 +168,9 @@ func (env RankEnv) useSpareMemory(plan *fsdp.Plan, info device.Info, log func(st
 	larger, err := env.PlanWithDrafts(plan.Options)
 	if larger == nil && err == nil {
 		larger, err = env.WidenPrefill(plan, info)
+	}
+	if err == nil {
+		larger, err = env.WidenForExperts(larger)
 	}
 	if err == nil {
 		larger, err = env.keepImageActivations(larger)

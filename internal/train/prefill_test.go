@@ -69,3 +69,31 @@ func TestPipelineStagesChooseTheSamePrefill(t *testing.T) {
 		}
 	}
 }
+
+func TestExpertsGetWiderPrefillFromSpareMemory(t *testing.T) {
+	dense, _ := model.Builtin("tiny")
+	dense.MaxPositions = 8192
+	mixture := dense
+	mixture.Family, mixture.Experts = "qwen3_moe", model.Experts{Count: 16, Chosen: 2, Width: 16}
+	widen := func(o fsdp.Options, spare int64) (narrow, wide *fsdp.Plan) {
+		o.Type, o.Decoding = device.F32, decode.SingleShape(8192)
+		o.Decoding.Transient = o.Train
+		narrow, err := fsdp.NewPlan(o)
+		noError(t, err)
+		wide, err = RankEnv{SpareBytes: func(*fsdp.Plan) int64 { return spare }}.WidenForExperts(narrow)
+		noError(t, err)
+		return narrow, wide
+	}
+	narrow, widest := widen(fsdp.Options{Model: mixture}, 1<<40)
+	_, between := widen(fsdp.Options{Model: mixture}, widest.Bytes()-narrow.Bytes()-1)
+	_, full := widen(fsdp.Options{Model: mixture}, 0)
+	_, withoutExperts := widen(fsdp.Options{Model: dense}, 1<<40)
+	got := [...]int{widest.Decoding.Prefill, between.Decoding.Prefill, full.Decoding.Prefill, withoutExperts.Decoding.Prefill}
+	if want := [...]int{512, 256, 64, 64}; got != want {
+		t.Errorf("the passes have %v rows, want %v", got, want)
+	}
+	training := fsdp.Options{Model: mixture, Train: true, Seqs: 1, SeqLen: 16, Optimizer: fsdp.Optimizer{Beta1: 0.9, Beta2: 0.95, Eps: 1e-8}}
+	if narrow, wide := widen(training, 1<<40); wide.Bytes() > narrow.Bytes()+narrow.Bytes()/1000 {
+		t.Errorf("a plan that trains has grown from %d to %d bytes", narrow.Bytes(), wide.Bytes())
+	}
+}

@@ -175,7 +175,7 @@ func (p Inference) Choose(o fsdp.Options, d Demand) (InferencePlan, error) {
 		if err != nil {
 			return InferencePlan{}, err
 		}
-		all = append(all, priced)
+		all = append(all, p.withExpertPrefill(priced))
 		if o.Strategy == fsdp.NoShard && cmp.Or(plan.Decoding.Seqs, plan.Seqs) == batch {
 			break // sharding would only add communication
 		}
@@ -241,6 +241,21 @@ func (p Inference) withPages(c InferencePlan, o fsdp.Options, batch int) (Infere
 		return paged, nil
 	}
 	return c, nil
+}
+
+// withExpertPrefill returns c with wider prefill passes for a mixture of experts, if that is faster. They leave the headroom.
+func (p Inference) withExpertPrefill(c InferencePlan) InferencePlan {
+	size := p.Memory.GPU
+	if !c.GPU {
+		size = p.Memory.Host
+	}
+	spare := (predict.MaxFill(p.Hardware) - p.fill(c.Plan)) * float64(size)
+	if plan := decode.WidenForExperts(c.Plan, int64(spare), fsdp.FullestPlan); plan != c.Plan {
+		if wide := p.price(plan, c.Demand); wide.Seconds < c.Seconds {
+			return wide
+		}
+	}
+	return c
 }
 
 // perRank returns the busiest rank's prompts or sequences.

@@ -106,7 +106,7 @@ func (f modelFlags) withModel(a Console, cfg *config.Config, b *config.Binding, 
 		Base:      f.Base,
 		Precision: f.Precision,
 		Int8:      f.Quantize != nil,
-		Env:       train.RankEnv{DeviceMemory: limits, DraftsFit: problem.DraftsFit()},
+		Env:       train.RankEnv{DeviceMemory: limits, DraftsFit: problem.DraftsFit(), SpareBytes: problem.SpareBytes},
 		Device:    dev,
 		Log:       a.notef,
 	}
