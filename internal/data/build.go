@@ -65,6 +65,9 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 	if c.settings.System != "" && !c.chats {
 		return nil, errNoChats
 	}
+	if c.settings.Instruction != "" && !c.examples {
+		return nil, errors.New("data.instruction: the rows are plain text, which has no prompts; remove the key, or build such rows with data.template")
+	}
 	if !c.examples {
 		if b.key = c.CorrectedKey(c.digest); len(b.lengths) <= 1<<16 {
 			b.width = 2

@@ -60,7 +60,7 @@ func (p *pass) coordinateRules(d *document) coordinateRules {
 	if d.images == nil {
 		return coordinateRules{}
 	}
-	return coordinateRules{examples: boxes.Find(p.Options.Template.Prompt), convention: d.file.convention}
+	return coordinateRules{examples: boxes.Find(p.Options.Instruction + "\n" + p.Options.Template.Prompt), convention: d.file.convention}
 }
 
 // conventionCorrection is recorded if a file's convention changes which numbers of a row are converted.
@@ -68,7 +68,7 @@ const conventionCorrection = "unnamed numbers are coordinates or text as the oth
 
 // coordinateRules are what decides, beside a message itself, which of its numbers are converted.
 type coordinateRules struct {
-	examples   []boxes.Shape     // that the prompt template spells out
+	examples   []boxes.Shape     // that the instruction or the prompt template spells out
 	convention *boxes.Convention // of the row's file; nil without data.images.coordinates
 }
 

@@ -183,3 +183,15 @@ func TestCoordinatesNeedOneImageSize(t *testing.T) {
 		t.Errorf("got %s in %s", q.Answer, q.Row)
 	}
 }
+
+func TestExampleBoxOfTheInstructionIsNotConverted(t *testing.T) {
+	o := imageOptions(t)
+	s := imageSettings(t, o, "a.jsonl", imageRow(`["D.png"]`, "<image>Where?", "[5, 5, 25, 25]"))
+	s.Instruction, s.Images.Coordinates, s.SequenceLength = "Answer in the form [1, 2, 11, 12].", "pixels", 256
+	for q, err := range (QuestionReader{Images: NewImageTable(s)}).Read(t.Context(), s, o.Tokenizer) {
+		must(t, err)
+		if !strings.Contains(q.Prompt, "<|vision_end|>"+s.Instruction+"\n\nWhere?") || q.Answer != "[100, 100, 500, 500]" {
+			t.Errorf("got %q and %q", q.Prompt, q.Answer)
+		}
+	}
+}

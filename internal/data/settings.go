@@ -56,7 +56,7 @@ type Settings struct {
 	ChatTemplate   string             `yaml:"chat_template" input:"template" resume:"content" help:"Chat template to train with and export: a Jinja file, or a model (directory or Hub name) whose template to use. Empty uses the model's own."`
 	ChatRendering  string             `yaml:"chat_rendering" default:"per_reply" enum:"per_reply,whole" help:"per_reply trains each reply of a chat after the prompt that generation gives it. whole renders a chat once, which differs if the template prints earlier turns otherwise, as those of thinking models do."`
 	System         string             `yaml:"system" help:"System prompt for chats that have none, also those of train.task. It makes prompt/completion rows chats."`
-	Instruction    string             `yaml:"instruction" help:"Text that begins each prompt, or a chat's first user message, as a paragraph, unless the row has it. To place the prompt elsewhere, write {{ prompt }} in it. Plain text, token ids and generated rows do not get it."`
+	Instruction    string             `yaml:"instruction" help:"Text that begins each prompt, or a chat's first user message, as a paragraph after any leading images, unless the row has it. To place the prompt elsewhere, write {{ prompt }} in it. Plain text, token ids and generated rows do not get it."`
 	Loss           string             `yaml:"loss" default:"completion" enum:"completion,all" help:"Tokens of chats and prompt/completion pairs that the loss covers: assistant messages and completions with their end token, or all."`
 	LongRows       string             `yaml:"long_rows" default:"truncate" enum:"truncate,drop,error" help:"What to do with a chat or prompt/completion pair longer than sequence_length: cut its end (and the start of a prompt that leaves no room for the answer), leave it out, or stop the run. It is error if the run derives the length, and truncate if you set it."`
 	BadRows        string             `yaml:"bad_rows" default:"error" enum:"error,skip" help:"What to do with a malformed row: fail with its file and line, or skip and count it."`
@@ -229,6 +229,9 @@ func (s Settings) Check() []error {
 	checkPaths("validation", s.Validation)
 	checkPaths("replay_prompts", s.ReplayPrompts)
 	s.checkReplay(bad)
+	if err := rowdecode.ParseInstruction(s.Instruction).Check(); err != nil {
+		bad("instruction", "%w", err)
+	}
 	for field, value := range reflect.ValueOf(s).Fields() {
 		enum := field.Tag.Get("enum")
 		if enum == "" || value.IsZero() {

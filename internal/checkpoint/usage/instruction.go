@@ -77,7 +77,7 @@ func SharedInstruction(s data.Settings) rowdecode.Instruction {
 		}
 	}
 	outer := rowdecode.ParseInstruction(s.Instruction)
-	both := rowdecode.Instruction{Separator: cmp.Or(inner.Separator, outer.Separator)}
+	both := rowdecode.Instruction{Separator: cmp.Or(inner.Separator, outer.Separator), LeadsMedia: outer.LeadsMedia}
 	both.Before, both.After, _ = strings.Cut(outer.Apply(inner.Before+probe+inner.After), probe)
 	return both
 }

@@ -51,6 +51,21 @@ func place(content string, n int, tag, part string) (string, error) {
 	return strings.ReplaceAll(content, tag, part), nil
 }
 
+// LeadingMedia returns the length of the images and videos, or their tags, with which a message's Content begins.
+// It includes a line break after each.
+func LeadingMedia(content string) int {
+	for rest := content; ; {
+		next := strings.TrimPrefix(strings.TrimPrefix(rest, ImageTag), VideoTag)
+		if name, ok := strings.CutPrefix(next, imageMark); ok {
+			_, next, _ = strings.Cut(name, imageMark)
+		}
+		if len(next) == len(rest) {
+			return len(content) - len(rest)
+		}
+		rest = strings.TrimPrefix(next, "\n")
+	}
+}
+
 // Parts yields the images' names and the texts around them, which may be empty. isImage tells which.
 func (m Message) Parts() iter.Seq2[string, bool] {
 	return func(yield func(part string, isImage bool) bool) {

@@ -1,6 +1,7 @@
 package rowdecode
 
 import (
+	"fmt"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -19,10 +20,13 @@ const (
 type Instruction struct {
 	Before, After string
 	Separator     string // the spaces that begin the answer to a plain prompt
+	// LeadsMedia puts a paragraph also before the images and videos with which a prompt begins.
+	LeadsMedia bool
 }
 
 var (
 	promptMark    = lazyregexp.New(`\{\{ *prompt *\}\}`)
+	columnMark    = lazyregexp.New(`\{\{ *[\w.]+ *\}\}`)
 	endsAtAnswer  = lazyregexp.New(`( *)\{\{ *answer *\}\}$`)
 	templateCode  = lazyregexp.New(`(?s)\{\{.*?\}\}|\{%.*?%\}|\{#.*?#\}`)
 	printsLiteral = lazyregexp.New(`\{\{-?\s*\[?\s*["']`)
@@ -39,7 +43,7 @@ func ParseInstruction(text string) (i Instruction) {
 		}
 		return i
 	}
-	i.Before, i.After = text[:at[0]], text[at[1]:]
+	i.Before, i.After, i.LeadsMedia = text[:at[0]], text[at[1]:], true
 	if m := endsAtAnswer.FindStringSubmatch(i.After); m != nil {
 		i.After, i.Separator = strings.TrimSuffix(i.After, m[0]), m[1]
 	}
@@ -48,14 +52,27 @@ func ParseInstruction(text string) (i Instruction) {
 
 // String returns the value of data.instruction.
 func (i Instruction) String() string {
-	if paragraph, ok := strings.CutSuffix(i.Before, "\n\n"); i.IsZero() {
+	if i.IsZero() {
 		return ""
-	} else if ok && i.After+i.Separator == "" {
-		return paragraph
+	} else if i.followsMedia() {
+		return strings.TrimSuffix(i.Before, "\n\n")
 	} else if i.Separator != "" {
 		return i.Before + PromptMark + i.After + i.Separator + answerMark
 	}
 	return i.Before + PromptMark + i.After
+}
+
+// followsMedia reports whether i is a paragraph that comes after the images with which a prompt begins.
+func (i Instruction) followsMedia() bool {
+	return !i.LeadsMedia && strings.HasSuffix(i.Before, "\n\n") && i.After+i.Separator == ""
+}
+
+// Check rejects what looks like a template's column, since that would stay text.
+func (i Instruction) Check() error {
+	if column := columnMark.FindString(i.Before + i.After); column != "" {
+		return fmt.Errorf("has %s, but is no template: write %s once for the row's prompt, or use data.template.prompt", column, PromptMark)
+	}
+	return nil
 }
 
 // IsZero reports whether the instruction has no words.
@@ -67,7 +84,11 @@ func (i Instruction) Apply(input string) string {
 	text := strings.TrimSpace(strings.NewReplacer(chat.ImageTag, " ", chat.VideoTag, " ").Replace(m.Text()))
 	before, after := strings.TrimSpace(i.Before), strings.TrimSpace(i.After)
 	if rest, ok := strings.CutPrefix(text, before); before == "" || !(ok && !joinsWord(before, rest) || hasSentence(text, before)) {
-		input = i.Before + input
+		at := 0
+		if i.followsMedia() {
+			at = chat.LeadingMedia(input)
+		}
+		input = input[:at] + i.Before + input[at:]
 	}
 	if rest, ok := strings.CutSuffix(text, after); after == "" || !(ok && !joinsWord(rest, after) || hasSentence(text, after)) {
 		input += i.After

@@ -41,6 +41,9 @@ func (x *Decoder) setTokens(d *Document, t Tokens) error {
 	if !hasSystem {
 		d.Chat.Ignored = []string{"data.system, because token ids are used as they are"}
 	}
+	if x.Options.Instruction != "" {
+		d.Chat.Ignored = append(d.Chat.Ignored, "data.instruction, because token ids are used as they are")
+	}
 	return nil
 }
 

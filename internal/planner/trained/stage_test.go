@@ -28,3 +28,13 @@ func TestInheritedMediaLimitsYieldToGivenOnes(t *testing.T) {
 		}
 	}
 }
+
+func TestTextLeadsMediaFollowsTheRequest(t *testing.T) {
+	const image, text = `{"type": "image_url", "image_url": {"url": "x"}}`, `{"type": "text", "text": "Sort:\n\nrust"}`
+	for content, want := range map[string]bool{"[" + image + "," + text + "]": false, "[" + text + "," + image + "]": true, `"Sort:\n\nrust"`: false} {
+		request := `{"messages": [{"role": "system", "content": "Be brief."}, {"role": "user", "content": ` + content + `}]}`
+		if got := textLeadsMedia(request, "Sort:\n\n"); got != want {
+			t.Errorf("%s: got %t", content, got)
+		}
+	}
+}

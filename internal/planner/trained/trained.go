@@ -149,9 +149,28 @@ func (m *Model) readRunIn(ctx context.Context, dir, base string, stages int) {
 	if m.Instruction.IsZero() && stages > 1 {
 		m.Instruction = instructionInRow(ctx, cfg.Model, run.Data.Serving.Request, stages-1)
 	}
+	// A template puts its text before the tags in a row's prompt, and an image column its images before that.
+	m.Instruction.LeadsMedia = m.Instruction.LeadsMedia || textLeadsMedia(run.Data.Serving.Request, m.Instruction.Before)
 	m.HiddenTokens = m.HiddenTokens || run.Data.Serving.SpecialTokens
 	task := cfg.Train.Task
 	m.Scoring = cmp.Or(m.Scoring, usage.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases).Migrated())
+}
+
+// textLeadsMedia reports whether the first user message of a request has images or videos, and begins with that text.
+func textLeadsMedia(request, text string) bool {
+	var row struct {
+		Messages []struct {
+			Role    string
+			Content []struct{ Text string }
+		}
+	}
+	_ = json.Unmarshal([]byte(request), &row) // content that is only text stays empty
+	for _, m := range row.Messages {
+		if m.Role == "user" {
+			return text != "" && len(m.Content) > 1 && strings.HasPrefix(m.Content[0].Text, text)
+		}
+	}
+	return false
 }
 
 // instructionInRow returns the instruction of a stage's base, if the stage's rows had it already and so needed no
