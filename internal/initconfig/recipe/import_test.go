@@ -137,6 +137,26 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
+func TestHarmlessValuesAreAccepted(t *testing.T) {
+	testtier.Long(t)
+	enterFixture(t)
+	const pairs = "trl dpo --model_name_or_path Qwen2.5-tiny --dataset_name data/pairs "
+	o := onGPUs(1)
+	for _, c := range []struct{ command, harmless, settings, refused string }{
+		{factory + "--sequence_parallel_size ", "1", "", "2"},
+		{pairs + "--reference_free ", "false", "", "true"},
+		{
+			trl + "--bf16 false --model_init_kwargs ", `'{"dtype": "float32", "attn_implementation": "sdpa"}'`,
+			"train.precision=f32", `'{"num_hidden_layers": 1}'`,
+		},
+		{swift + "--target_regex ", `'^.*\.(q_proj|v_proj)$'`, "'train.lora.targets=[q_proj v_proj]'", `'.*layers\.1\..*(q_proj)'`},
+	} {
+		expect(t, c.command+c.harmless, o, c.settings)
+		words := strings.Fields(c.command)
+		expectRefusal(t, c.command+c.refused, o, "--ignore "+strings.TrimPrefix(words[len(words)-1], "--"))
+	}
+}
+
 func TestRolloutsBecomeSteps(t *testing.T) {
 	testtier.Long(t)
 	enterFixture(t)

@@ -53,6 +53,13 @@ func enterScripts(t *testing.T, release string) string {
 	} {
 		t.Setenv(name, value)
 	}
+	if release == "0.12" { // its Qwen2 ignores head_dim
+		run(t, exec.CommandContext(t.Context(), "python", "-c", `import transformers
+config = transformers.AutoConfig.from_pretrained("Qwen2.5-tiny")
+config.head_dim = config.hidden_size // config.num_attention_heads
+transformers.set_seed(0)
+transformers.AutoModelForCausalLM.from_config(config).save_pretrained("Qwen2.5-tiny")`))
+	}
 	return filepath.Join(dir, "../../../tools/recipes/first_step.py")
 }
 
@@ -170,6 +177,23 @@ func TestScriptForGPUsGetsTheirJob(t *testing.T) {
 			}
 			_, err = os.Stat("adapter/adapter_model.safetensors")
 			must(t, err)
+		})
+	}
+}
+
+func TestScriptWithFlashAttentionKeepsPackedRowsApart(t *testing.T) {
+	for _, release := range []string{"1.20", "0.22"} {
+		t.Run(release, func(t *testing.T) {
+			testtier.Full(t)
+			enterScripts(t, release)
+			_, err := importScript(t, "python flash.py")
+			must(t, err)
+			rows, err := os.ReadFile("run-rows/train.jsonl")
+			must(t, err)
+			files, _ := filepath.Glob("run-rows/*")
+			if count := strings.Count(string(rows), "\n"); count != 14 || len(files) != 1 {
+				t.Errorf("got %d rows and the files %q, want 14 and only train.jsonl", count, files)
+			}
 		})
 	}
 }

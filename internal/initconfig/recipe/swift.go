@@ -287,9 +287,9 @@ func (s swift) carryParts(r *Recipe) {
 		if kind != "lora" {
 			r.refuse(key, "%.40q is not supported; lora and full are", kind)
 		}
-		targets := allOr(r.list("target_modules"), "all-linear")
+		targets, targetsKey := s.readTargets(r)
 		r.carryAdapters(adapters{
-			rankKey: "lora_rank", alphaKey: "lora_alpha", targetsKey: "target_modules", dropoutKey: "lora_dropout", targets: targets,
+			rankKey: "lora_rank", alphaKey: "lora_alpha", targetsKey: targetsKey, dropoutKey: "lora_dropout", targets: targets,
 			alpha: r.number("lora_alpha"), rankStabilized: r.flag("use_rslora"),
 		})
 		saved := r.list("modules_to_save")
@@ -298,7 +298,7 @@ func (s swift) carryParts(r *Recipe) {
 		}
 		r.addParts("train.unfreeze", "modules_to_save", saved...)
 		if targets != nil { // the keys for freezing apply only to all-linear
-			r.noteNamedVisionTargets("target_modules", targets)
+			r.noteNamedVisionTargets(targetsKey, targets)
 			vision.encoder, vision.merger, vision.decoder = false, false, true
 		}
 	}
@@ -314,6 +314,22 @@ func (s swift) carryParts(r *Recipe) {
 	if len(r.list("adapters")) > 1 {
 		r.refuse("adapters", "only one adapter can be continued")
 	}
+}
+
+// projectionList matches a target_regex that only lists the ends of module names.
+var projectionList = lazyregexp.New(`^\^?\.\*(?:\\\.)?\((?:\?:)?([\w|]+)\)\$?$`)
+
+// readTargets returns the projections that get adapters, or nil for all, and the key that names them.
+func (swift) readTargets(r *Recipe) (targets []string, key string) {
+	const regexKey = "target_regex"
+	targets, pattern := allOr(r.list("target_modules"), "all-linear"), r.text(regexKey)
+	if match := projectionList.FindStringSubmatch(pattern); match != nil {
+		return strings.Split(match[1], "|"), regexKey
+	}
+	if pattern != "" && !r.model.IsAdapter { // a continued adapter keeps its targets
+		r.refuse(regexKey, `only a list of projections is supported, such as .*\.(q_proj|v_proj); train.freeze leaves layers out`)
+	}
+	return targets, "target_modules"
 }
 
 // carryVisionRate takes ms-swift's two rates, for which there is one key.

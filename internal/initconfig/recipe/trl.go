@@ -71,8 +71,24 @@ func (t trl) translate(ctx context.Context, r *Recipe) {
 		t.carryGRPOArguments(r)
 		t.carryRewards(r)
 	}
-	r.carryPrecision(r.isSet("bf16") && !r.flag("bf16") && r.text("dtype") == "float32", r.flag("fp16"), "bf16")
+	dtype := t.readDType(r)
+	r.carryPrecision(r.isSet("bf16") && !r.flag("bf16") && dtype == "float32", r.flag("fp16"), "bf16")
 	r.carryTraining(r.readBatch(), evaluation)
+}
+
+// readDType returns the type of the weights, and refuses the arguments of from_pretrained that would change the model.
+func (trl) readDType(r *Recipe) string {
+	const key = "model_init_kwargs"
+	arguments := r.mapping(key)
+	if arguments == nil {
+		return r.text("dtype")
+	}
+	for _, name := range arguments.names {
+		if !slices.Contains([]string{"dtype", "torch_dtype", "attn_implementation", "trust_remote_code", "use_cache"}, name) {
+			r.refuse(key, "%.40q is not supported; the model is loaded as its config.json describes it", name)
+		}
+	}
+	return cmp.Or(arguments.fieldText("dtype"), arguments.fieldText("torch_dtype"), r.text("dtype"))
 }
 
 func (trl) carryLength(r *Recipe) {

@@ -82,6 +82,8 @@ def load_model(_: Any, cls: Any, pretrained_model_name_or_path: Any, *args: Any,
     config._attn_implementation = "eager"
     with torch.device("meta"):
         model = cls(config, *args)
+    if kernel := options.get("attn_implementation"):  # TRL 0.22 separates packed rows only with FlashAttention
+        model.config._attn_implementation = kernel
     model.tie_weights()
     model.eval()
     try:

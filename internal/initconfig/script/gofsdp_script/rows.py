@@ -128,6 +128,8 @@ def write(name: str, rows: Iterable[Row]) -> int:
         for row in rows:
             file.write(json.dumps(row, separators=(",", ":"), default=images.encode) + "\n")
             count += 1
+    if count == 0:
+        (session.ROWS / name).unlink()
     return count
 
 
