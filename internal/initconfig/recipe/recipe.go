@@ -195,7 +195,11 @@ func accepted(key *trainerkeys.Key) string {
 // leaveOutOwnChoices turns off what init would otherwise choose, and that changes what is learned.
 func (r *Recipe) leaveOutOwnChoices() {
 	off := [][2]string{{"train.patience", "0"}, {"train.export_best", "false"}, {"train.eval_every", "0"}, {"data.holdout", "0"}}
-	off = append(off, [2]string{"data.allow", "[leaked_rows, bad_prompts, unfinished_replies, wrong_unit]"})
+	allowed := "leaked_rows, bad_prompts, unfinished_replies, wrong_unit"
+	if r.result != nil { // a script that trains no end token gets a warning
+		allowed += ", template_mismatch"
+	}
+	off = append(off, [2]string{"data.allow", "[" + allowed + "]"})
 	if !r.is(trainerkeys.GRPO) {
 		off = append(off, [][2]string{{"train.init_stop_tokens", "false"}, {"data.empty_answers", "train"}, {"data.holdout_by", "row"}}...)
 	}
