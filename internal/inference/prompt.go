@@ -2,6 +2,7 @@ package inference
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -41,7 +42,11 @@ func (j Job) chatFormat(m trained.Model) (system string, instruction rowdecode.I
 		instruction, used = m.Instruction, append(used, "the instruction")
 	}
 	if used != nil {
-		j.Log("note: using %s of training, from the directory of %q", strings.Join(used, " and "), m.ConfigFile)
+		from := "the model's files"
+		if m.Run != nil {
+			from = fmt.Sprintf("the directory of %q", m.ConfigFile)
+		}
+		j.Log("note: using %s of training, from %s", strings.Join(used, " and "), from)
 	}
 	return system, instruction, nil
 }

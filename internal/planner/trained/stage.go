@@ -1,6 +1,7 @@
 package trained
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -156,7 +157,7 @@ func (m Model) inheritInstruction(s *Stage, datasets []*dataset) error {
 		for _, d := range datasets {
 			if t := d.settings.Template; HasOwnWording(t) && usage.InstructionIn(t).Before != m.Instruction.Before {
 				return fmt.Errorf("the model was trained with the instruction %.60q (see %s), but the source %s words its prompts otherwise than %s%s",
-					m.Instruction, m.ConfigFile, d.settings.Path[0], datasets[lacking].settings.Path[0],
+					m.Instruction, cmp.Or(m.ConfigFile, usage.File), d.settings.Path[0], datasets[lacking].settings.Path[0],
 					text.Remedies("to give it to all sources, set "+InstructionKey+" to it",
 						"to give it to some, put it in their template.prompt, and --set "+InstructionKey+"=''"))
 			}
