@@ -16,7 +16,7 @@ import (
 // have one row for each row of the batch, which the host fills with the image rows' positions.
 //
 // This file has the options and the decoder's side. images_tower.go plans the tower, images_feed.go runs it,
-// images_backward.go trains it, and images_kept.go keeps its activations.
+// images_backward.go trains it, images_kept.go keeps its activations, and images_cache.go its outputs if it is frozen.
 
 // Images adds a vision encoder to a plan. The zero value plans none.
 type Images struct {

@@ -388,16 +388,21 @@ func (e *Engine) encode(g imageGrid) error {
 	if g.first == e.images.encoded {
 		return nil
 	}
-	pass, err := e.stageImage(g)
-	if err != nil {
-		return err
-	}
 	e.images.encoded = 0
-	if err := e.run(e.forwardProgram(pass, g)); err != nil {
-		return err
+	restored, err := e.restoreFeatures(g)
+	if err == nil && !restored {
+		var pass *towerPass
+		if pass, err = e.stageImage(g); err == nil {
+			err = e.run(e.forwardProgram(pass, g))
+		}
+		if err == nil {
+			err = e.storeFeatures(g)
+		}
 	}
-	e.images.encoded = g.first
-	return nil
+	if err == nil {
+		e.images.encoded = g.first
+	}
+	return err
 }
 
 // forgetFeatures must follow every change of the trainable weights, so that the last image is encoded again.

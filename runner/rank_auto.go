@@ -45,7 +45,7 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, e
 	limits := autoplan.Problem{Config: *r.cfg, Hardware: r.hardwareProfile(), Memory: memory}
 	env.DraftsFit = limits.DraftsFit()
 	r.spec.Fallbacks.Restrict(&limits)
-	env.SpareBytes = limits.SpareBytes
+	env.SpareBytes, env.SpareHostBytes = limits.SpareBytes, limits.SpareHostBytes
 	l.env = env
 	if env.Sharding.Overlap == "auto" {
 		l.env.Sharding.Overlap = "full" // unless the search finds memory short

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 )
 
@@ -28,6 +29,7 @@ func (r *Report) writeRunSize(w io.Writer) {
 			fmt.Fprintf(w, "note: %s\n", note)
 		}
 		writeDecoding(w, r.decoding, r.size.PerStep/float64(ranks), r.chosen.Prediction.Step)
+		r.writeFeatureCache(w)
 	} else if !t.Generates() { // the batch may depend on the data
 		return
 	}
@@ -52,4 +54,16 @@ func (r *Report) checkSchedule() error {
 		return nil
 	}
 	return autoplan.Schedule(r.cfg.Train).Check(r.size.Steps, r.cfg.Train.Epochs)
+}
+
+// writeFeatureCache states the spare RAM in which a run keeps a frozen vision encoder's outputs.
+func (r *Report) writeFeatureCache(w io.Writer) {
+	if r.plan == nil || r.plan.FeatureBytes(1) == 0 {
+		return
+	}
+	spare := r.problem.SpareHostBytes(r.plan)
+	if images := spare / r.plan.FeatureBytes(int64(r.plan.Images.MaxTokens)); images > 0 {
+		fmt.Fprintf(w, "image features: each rank keeps those that it needs again in up to %s of spare RAM, or %s of the largest size; "+
+			"the predicted time ignores that\n", text.Bytes(spare), text.Count(int(images), "image"))
+	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -48,6 +49,7 @@ func (r *Run) Start(env RankEnv, dev device.Device) (err error) {
 		if r.images, err = loader.AttachImages(r.Engine, r.weights, r.Data.Images, r.tick); err != nil {
 			return err
 		}
+		r.cacheImageFeatures(env)
 		if err = errors.Join(r.setWeights(), r.closeWeights()); err != nil {
 			return err
 		}
@@ -162,4 +164,18 @@ func (r *Run) TaskDigest() string {
 		return ""
 	}
 	return hex.EncodeToString(r.task.rows.Fingerprint())
+}
+
+// cacheImageFeatures lets the run keep a frozen vision encoder's outputs for the images that it needs again.
+func (r *Run) cacheImageFeatures(env RankEnv) {
+	if r.images == nil || env.SpareHostBytes == nil {
+		return
+	}
+	reuse := imagefeed.Never
+	if r.Work.Train.Generates() {
+		reuse = imagefeed.Soon
+	} else if epochs := r.EpochsPerStep() * float64(r.Steps()); epochs > 1+r.EpochsPerStep() || r.Work.Train.objective().pairs {
+		reuse = imagefeed.NextEpoch // pairs also have a pass of the reference model
+	}
+	r.images.CacheFeatures(env.SpareHostBytes(r.Plan), reuse)
 }

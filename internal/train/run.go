@@ -65,6 +65,8 @@ type RankEnv struct {
 	// SpareBytes, if not nil, returns the memory beside a plan in which a trained vision encoder may keep its
 	// activations. It must give the same answer on all ranks.
 	SpareBytes func(*fsdp.Plan) int64
+	// SpareHostBytes, if not nil, returns the RAM in which the rank may keep a frozen vision encoder's outputs.
+	SpareHostBytes func(*fsdp.Plan) int64
 	// Warn, if not nil, replaces the log for warnings that only this rank can give, such as of a damaged video file.
 	Warn func(format string, args ...any)
 }

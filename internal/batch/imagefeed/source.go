@@ -40,6 +40,9 @@ type Source struct {
 
 	guarded bool  // see Guard
 	failure error // the first while guarded
+
+	features   featureCache
+	evaluating bool // within Guard
 }
 
 // job is the decoding of an image.
@@ -103,7 +106,9 @@ func (s *Source) Prefetch(ids []int32) {
 			continue
 		}
 		i += rows*columns - 1 - int(ids[i]-first)
-		images = append(images, first)
+		if s.features.byID[first] == nil {
+			images = append(images, first)
+		}
 	}
 	if len(images) >= len(s.queue) || slices.ContainsFunc(images, func(id int32) bool { return !slices.Contains(s.queue, id) }) {
 		s.queue = images
@@ -178,7 +183,9 @@ func Guard[T any](s *Source, e *fsdp.Engine, evaluate func() (T, error)) (none T
 		return evaluate()
 	}
 	s.Watch()
+	s.evaluating = true
 	result, err := evaluate()
+	s.evaluating = false
 	s.Unwatch()
 	if err != nil {
 		return result, err
@@ -231,9 +238,7 @@ func (s *Source) patches(id int32, dst []float32) error {
 			s.prefetchFiles()
 		}
 	}
-	if i := slices.Index(s.queue, first); i >= 0 {
-		s.queue = slices.Delete(s.queue, i, i+1)
-	}
+	s.take(first)
 	j := s.jobs[first]
 	if j == nil {
 		return s.table.Patches(id, dst)
@@ -241,6 +246,15 @@ func (s *Source) patches(id int32, dst []float32) error {
 	<-j.done
 	copy(dst, j.patches)
 	return j.err
+}
+
+// take removes one use of an image from the queue, and reports whether it had one.
+func (s *Source) take(first int32) bool {
+	i := slices.Index(s.queue, first)
+	if i >= 0 {
+		s.queue = slices.Delete(s.queue, i, i+1)
+	}
+	return i >= 0
 }
 
 // Close waits for the decoding in the background, and frees its memory. s may be nil.

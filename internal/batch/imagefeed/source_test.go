@@ -2,6 +2,7 @@ package imagefeed
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"testing"
@@ -100,5 +101,22 @@ func TestGuardReturnsTheEvaluationsError(t *testing.T) {
 	s := &Source{}
 	if _, err := Guard(s, nil, func() (int, error) { return 0, errDamaged }); !errors.Is(err, errDamaged) || s.guarded {
 		t.Errorf("got %v, and guarded is %v", err, s.guarded)
+	}
+}
+
+func TestWhichFeaturesAreKept(t *testing.T) {
+	for reuse, want := range map[Reuse][]int32{Never: {9}, NextEpoch: {1, 2}, Soon: {3, 9}} {
+		s := &Source{}
+		s.CacheFeatures(25, reuse)
+		for _, id := range []int32{firstObservedID, 1, 2, 3} {
+			s.KeepFeatures(id, 10)
+		}
+		s.evaluating = true
+		s.KeepFeatures(9, 10)
+		s.failure = ErrUnreadable
+		s.KeepFeatures(8, 1)
+		if got := slices.Sorted(maps.Keys(s.features.byID)); !slices.Equal(got, want) {
+			t.Errorf("reuse %d: the features of %v are kept, want %v", reuse, got, want)
+		}
 	}
 }

@@ -33,6 +33,18 @@ func (p Problem) SpareBytes(plan *fsdp.Plan) int64 {
 	return int64(max(spare, headroom*size, 0))
 }
 
+// SpareHostBytes is train.RankEnv.SpareHostBytes. It is half of the RAM below cpuSpareFill, since Go's heap may grow to twice its live size.
+func (p Problem) SpareHostBytes(plan *fsdp.Plan) int64 {
+	used := plan.Bytes()
+	if plan.GPU {
+		_, used = plan.Apart()
+	}
+	if p.Memory.Withheld > 0 { // the run has already been out of memory
+		return 0
+	}
+	return max(int64(cpuSpareFill*float64(p.Memory.Host))-used-p.Memory.HostOverhead-stagingBound(plan), 0) / 2
+}
+
 // stagingBound bounds the host memory that a checkpoint takes while it is written in the background.
 func stagingBound(plan *fsdp.Plan) (bytes int64) {
 	for _, row := range plan.Memory() {
