@@ -20,6 +20,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/testutil/optest"
+	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -269,16 +271,24 @@ func TestFrozenEncoderRunsOncePerImage(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*Work)
 		cached bool
+		hidden bool // the host cannot read the device's memory, as on a GPU
 	}{
-		"f32":             {func(*Work) {}, true},
-		"bf16":            {func(w *Work) { w.Train.Precision = "bf16" }, true},
-		"trained encoder": {func(w *Work) { w.Train.Vision.Train = true }, false},
+		"f32":             {func(*Work) {}, true, false},
+		"bf16":            {func(w *Work) { w.Train.Precision = "bf16" }, true, false},
+		"hidden memory":   {func(*Work) {}, true, true},
+		"trained encoder": {func(w *Work) { w.Train.Vision.Train = true }, false, false},
 	} {
 		w := imageWork(t, imageChats)
 		w.Train.Steps = 16
 		c.change(&w)
 		train := func(spare int64) (loss float64, calls int) {
-			r := openOn(t, w, cpuDevice(t))
+			var dev device.Device
+			if c.hidden {
+				dev = optest.Hidden(testdevice.NewReference())
+			} else {
+				dev = cpuDevice(t)
+			}
+			r := openOn(t, w, dev)
 			r.cacheImageFeatures(RankEnv{SpareHostBytes: func(*fsdp.Plan) int64 { return spare }})
 			source := &countedPatches{Source: r.images}
 			r.Engine.SetImages(source)
