@@ -63,13 +63,16 @@ func (o Options) withServing(ctx context.Context, base modelcard.Base, dir strin
 
 // tokenizerConfig returns the keys of usage.File that differ in an export of source.
 func (o Options) tokenizerConfig(ctx context.Context, source string) map[string]any {
-	if o.prompts == nil {
-		return usage.Migration(source)
-	}
 	r, _ := usage.Read(source)
 	if store.IsURI(source) {
 		content, _ := store.ReadFile(ctx, store.Join(source, usage.File)) // the export reads it too, and reports an error
 		r, _ = usage.Parse(content)
+	}
+	if o.prompts == nil {
+		if r.Prompts != nil {
+			o.Log("note: %s includes the prompts of training, and so does this copy", source)
+		}
+		return usage.Migration(source)
 	}
 	r.Prompts = o.prompts
 	return map[string]any{usage.Key: r}

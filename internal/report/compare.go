@@ -8,6 +8,7 @@ import (
 	"html/template"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/stats"
@@ -29,6 +30,7 @@ type Comparison struct {
 	Warnings   []string `json:"warnings"`
 
 	reports []*Report
+	limits  []string // the first Warnings, which are about the ranking
 }
 
 // ComparedRun has the settings that differ among the runs.
@@ -55,7 +57,7 @@ func CompareAll(reports []*Report) *Comparison {
 		list = append(list, e)
 	}
 	list.dropCommonSettings()
-	c := &Comparison{Warnings: append([]string{}, list.warnings()...), reports: reports}
+	c := &Comparison{Warnings: []string{}, reports: reports}
 	for i, e := range list {
 		c.Runs = append(c.Runs, ComparedRun{Entry: e})
 		if f := reports[i].Failures; f != nil && len(f.Kinds) > 0 && f.Kinds[0].After > 0 {
@@ -63,6 +65,12 @@ func CompareAll(reports []*Report) *Comparison {
 		}
 	}
 	c.rank()
+	c.limits = slices.Clone(c.Warnings)
+	warnings := list.warnings()
+	if c.PairedRows > 0 { // those rows can be compared
+		warnings = slices.DeleteFunc(warnings, func(w string) bool { return strings.HasPrefix(w, tasksDiffer) })
+	}
+	c.Warnings = append(c.Warnings, warnings...)
 	return c
 }
 
@@ -101,7 +109,8 @@ func (c *Comparison) rank() {
 					k = other
 				}
 			}
-			c.Warnings = append(c.Warnings, fmt.Sprintf("The ranking uses only the %s that all runs have scored.", text.Count(n, "row")))
+			c.Warnings = append(c.Warnings, fmt.Sprintf("The runs' prompts or rows differ. The ranking uses the %s that all have scored, "+
+				"and each score all of its run's rows.", text.Count(n, "row")))
 		}
 		best = scored[k]
 		for other, i := range scored {
@@ -110,6 +119,8 @@ func (c *Comparison) rank() {
 			}
 		}
 	} else if !sameRows {
+		c.Warnings = append(c.Warnings, "The runs have scored other rows, so none is named the best. "+
+			"To compare prompts or datasets, give all runs one file as train.task.path.")
 		return
 	}
 	c.Best = c.Runs[best].Name
@@ -129,6 +140,27 @@ func sharedScores(tasks [][]TaskRow) [][]float64 {
 	if isAmbiguous(tasks[0], key) { // as if only their images differ
 		key = func(r TaskRow) [2]string { return [2]string{r.Where + cmp.Or(r.Question, r.Prompt), r.Expected} }
 	}
+	shared := scoresByKey(tasks, key)
+	if len(shared[0]) < minPairedRows && placesAgree(tasks) { // as if the instruction differs
+		return scoresByKey(tasks, func(r TaskRow) [2]string { return [2]string{r.Where} })
+	}
+	return shared
+}
+
+// placesAgree reports whether a file and line has the same expected answer in all tasks.
+func placesAgree(tasks [][]TaskRow) bool {
+	expected := map[string]string{}
+	for _, row := range slices.Concat(tasks...) {
+		if other, ok := expected[row.Where]; ok && other != row.Expected {
+			return false
+		}
+		expected[row.Where] = row.Expected
+	}
+	return true
+}
+
+// scoresByKey is sharedScores for rows that key identifies.
+func scoresByKey(tasks [][]TaskRow, key func(TaskRow) [2]string) [][]float64 {
 	byRow := map[[2]string][]float64{}
 	for i, rows := range tasks {
 		for _, row := range rows {
@@ -195,18 +227,25 @@ func (c *Comparison) againstBest(r ComparedRun) string {
 		return "-"
 	}
 	signed := func(x float64) string {
-		if x >= 0 {
+		if r.Score.Metric == score.Accuracy {
+			return fmt.Sprintf("%+.1f", 100*x)
+		} else if x >= 0 {
 			return "+" + score.Format(r.Score.Metric, x)
 		}
 		return score.Format(r.Score.Metric, x)
 	}
-	verdict := "no clear difference"
-	if p.Interval[1] < 0 {
+	difference, verdict := signed(p.Difference), "no clear difference"
+	if r.Score.Metric == score.Accuracy {
+		difference += " points"
+	}
+	if p.Difference == 0 {
+		verdict = "tie"
+	} else if p.Interval[1] < 0 {
 		verdict = "worse"
 	} else if p.Interval[0] > 0 {
 		verdict = "better by row"
 	}
-	return fmt.Sprintf("%s (%s to %s), %s", signed(p.Difference), signed(p.Interval[0]), signed(p.Interval[1]), verdict)
+	return fmt.Sprintf("%s (%s to %s), %s", difference, signed(p.Interval[0]), signed(p.Interval[1]), verdict)
 }
 
 func (c *Comparison) scoreTable() score.Table {

@@ -171,6 +171,7 @@ func (d *Diff) checkWorkloads(a, b *run) (incomparable []string) {
 	}
 	if named(d.Inputs, "task fingerprint") != nil {
 		warn(tasksDiffer)
+		d.Warnings = append(d.Warnings, d.Scores.limits...)
 		for _, result := range a.taskResults() {
 			incomparable = append(incomparable, result.Name)
 		}

@@ -232,12 +232,16 @@ func (r *Report) Replies(limit int, onlyRegressed bool) (*Replies, error) {
 }
 
 func (l *Replies) print(p *printer) {
+	if l.Matching == 0 { // only possible among the regressed rows
+		p.heading("Training made no row worse.")
+		return
+	}
 	p.heading(fmt.Sprintf("%d of %s, worst first", len(l.Rows), text.Count(l.Matching, "row")))
 	for _, row := range l.Rows {
 		v := l.run.viewOf(row, terminalExcerpt)
 		v.print(p)
 		if v.BeforeScore != "" {
-			p.item("Before", fmt.Sprintf("%s (%s)", v.Before, v.BeforeScore))
+			p.item("Before", fmt.Sprintf("%s (%s)", cmp.Or(v.Before, `""`), v.BeforeScore))
 		}
 	}
 }
