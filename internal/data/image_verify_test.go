@@ -17,7 +17,8 @@ func TestRunVerifiesTheImagesThatAnEstimateSkipped(t *testing.T) {
 	defer func(pixels int64) { sampledPixels = pixels }(sampledPixels)
 	for _, prompts := range []bool{false, true} {
 		s := imageSettings(t, o, "a.jsonl", imageRow(`["A.png"]`, "<image>q", "a")+imageRow(`["cut.png"]`, "<image>r", "b"))
-		if s.SequenceLength = 256; prompts {
+		s.SequenceLength = 256
+		if prompts {
 			s = s.ForPrompts(8, "auto")
 		}
 		writeBeside(t, s, "cut.png", cut)

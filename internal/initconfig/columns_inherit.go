@@ -24,7 +24,8 @@ func (cf *columnFinder) chooseRowKeys(ctx context.Context) error {
 		delete(cf.fixed, trained.PromptKey)
 	}
 	open = slices.DeleteFunc(open, func(key string) bool { // mapColumns writes the prompt
-		return key == trained.PromptKey && (flags.Instruction != "" || flags.Prompt != nil) || key == trained.InstructionKey && flags.Instruction != ""
+		return key == trained.PromptKey && (flags.Instruction != "" || flags.Prompt != nil) ||
+			key == trained.InstructionKey && flags.Instruction != ""
 	})
 	if flags.Answers != nil {
 		local.Data.Template.Completion = "{{ row }}" // stands in for the template that mapColumns writes

@@ -92,7 +92,8 @@ func TestExpertsGetWiderPrefillFromSpareMemory(t *testing.T) {
 	if want := [...]int{512, 256, 64, 64}; got != want {
 		t.Errorf("the passes have %v rows, want %v", got, want)
 	}
-	training := fsdp.Options{Model: mixture, Train: true, Seqs: 1, SeqLen: 16, Optimizer: fsdp.Optimizer{Beta1: 0.9, Beta2: 0.95, Eps: 1e-8}}
+	adam := fsdp.Optimizer{Beta1: 0.9, Beta2: 0.95, Eps: 1e-8}
+	training := fsdp.Options{Model: mixture, Train: true, Seqs: 1, SeqLen: 16, Optimizer: adam}
 	if narrow, wide := widen(training, 1<<40); wide.Bytes() > narrow.Bytes()+narrow.Bytes()/1000 {
 		t.Errorf("a plan that trains has grown from %d to %d bytes", narrow.Bytes(), wide.Bytes())
 	}

@@ -69,7 +69,8 @@ func InstructionIn(t rowdecode.Template) rowdecode.Instruction {
 func SharedInstruction(s data.Settings) rowdecode.Instruction {
 	inner := InstructionIn(s.Template)
 	for i := range s.Sources {
-		if own := InstructionIn(s.OfSource(i).Template); i == 0 {
+		own := InstructionIn(s.OfSource(i).Template)
+		if i == 0 {
 			inner = own
 		} else if own != inner {
 			inner = rowdecode.Instruction{}

@@ -22,7 +22,8 @@ func TestInstructionIsCutOutOfTemplates(t *testing.T) {
 		if instruction != c.instruction || rest.Prompt != c.restOfPrompt || rest.IsSet() != (c.restOfPrompt != "") {
 			t.Errorf("%+v: got %q and %+v", c, instruction, rest)
 		}
-		if s.Instruction = instruction; SharedInstruction(s).String() != instruction {
+		s.Instruction = instruction
+		if SharedInstruction(s).String() != instruction {
 			t.Errorf("%+v: the key and the template give %q together", c, SharedInstruction(s))
 		}
 	}

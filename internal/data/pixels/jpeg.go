@@ -57,7 +57,8 @@ func parseBaselineJPEG(file []byte) *baselineJPEG {
 		if end < 4 || end > len(rest) || !j.readSegment(marker, rest[4:end]) {
 			return nil
 		}
-		if rest = rest[end:]; marker == markerScan {
+		rest = rest[end:]
+		if marker == markerScan {
 			j.scan = rest
 			return j
 		}
@@ -337,7 +338,8 @@ func (r *entropyReader) readBlock(block *[64]int16, c *jpegComponent, dc *int) (
 		}
 		value, zeros := valueOf(entry, bits), entry>>24
 		bits, count = bits<<(entry&63), count-uint(entry&63)
-		if k += zeros; entry>>16 == 0 { // the end of the block
+		k += zeros
+		if entry>>16 == 0 { // the end of the block
 			break
 		} else if k > 63 || value == 0 && zeros != 15 {
 			return false
