@@ -56,7 +56,9 @@ motion.needs = $(videos.needs)
 motion.path = $(videos.path)
 pages.needs = .cache/smollm2/ready
 pages.args = .cache/smollm2
-SCRIPTS := agents boxes digits episodes generation grpo int8 losses motion pages quality videos
+waits.needs = .venv/trl/ready .venv/pixels/ready .cache/smollm2/ready
+waits.path = $(TRL):$(PIXELS)
+SCRIPTS := agents boxes digits episodes generation grpo int8 losses motion pages quality videos waits
 
 .PHONY: measure
 measure: need-script build .venv/model/ready $($(SCRIPT).needs) ## Run the benchmark bench/finetune/SCRIPT.py (network, Python)
