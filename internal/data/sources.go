@@ -76,7 +76,8 @@ func (s Settings) OfSource(i int) Settings {
 		s.Rows = rowdecode.PreferenceRows
 	}
 	t := source.Template
-	if own := (rowdecode.Template{t.Text, t.Prompt, t.Completion, false, t.Chosen, t.Rejected, t.Each}); own.IsSet() || source.Rows != "" {
+	own := rowdecode.Template{Text: t.Text, Prompt: t.Prompt, Completion: t.Completion, Chosen: t.Chosen, Rejected: t.Rejected, Each: t.Each}
+	if own.IsSet() || source.Rows != "" {
 		own.Chat = s.Template.Chat && own.Text == ""
 		s.Template = own
 	}

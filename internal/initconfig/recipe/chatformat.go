@@ -3,15 +3,15 @@ package recipe
 import (
 	"cmp"
 	"context"
-
-	"github.com/gofsdp/gofsdp/internal/rl/grpo"
-
-	_ "embed"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/rl/grpo"
+
+	_ "embed"
 
 	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/data"
