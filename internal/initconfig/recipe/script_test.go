@@ -129,6 +129,9 @@ func TestScriptsMatchTheirTrainers(t *testing.T) {
 			must(t, errors.Join(err, json.Unmarshal(content, &want)))
 			got, steps := trainFirstStep(t, cfg)
 			t.Logf("loss %.5f, norm %.5f and %d steps; the trainer has %+v", got.Loss, got.Norm, steps, want)
+			if strings.Contains(cfg.report, "transformers 4.46 may sum them") {
+				want.Norm /= 2 // dpo.py's micro-batches
+			}
 			tolerance := 1e-3
 			if strings.Contains(cfg.report, "first token in the loss's divisor") {
 				tolerance = 0.02 // a row has about 60 tokens
@@ -220,6 +223,11 @@ func TestScriptRefusalsNameTheirLines(t *testing.T) {
 	slices.Sort(got)
 	if !slices.Equal(slices.Compact(got), want) {
 		t.Errorf("want refusals at %q, got: %v", want, refusal)
+	}
+	for _, change := range []string{"class of model.layers.0.mlp.act_fn", "variance_epsilon of model.norm"} {
+		if !strings.Contains(fmt.Sprint(refusal), change) {
+			t.Errorf("the refusals lack the %s", change)
+		}
 	}
 	after, err := os.ReadFile("Qwen2.5-tiny/model.safetensors")
 	if written, _ := filepath.Glob("run*"); err != nil || !slices.Equal(after, weights) || written != nil {

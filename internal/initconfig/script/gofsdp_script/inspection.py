@@ -5,8 +5,9 @@ from __future__ import annotations
 import dataclasses
 import dis
 import re
+import sys
 from collections.abc import Iterator
-from types import CodeType
+from types import CodeType, FunctionType
 from typing import Any
 
 from . import models, origin, session
@@ -20,6 +21,10 @@ CONTROLS = {"model", "optimizer", "lr_scheduler", "trainer", "should_training_st
 HARMLESS_CONFIG = re.compile(
     r"_.*|.*_token_id|(torch_)?dtype|use_cache|vocab_size|pretraining_tp|architectures|transformers_version|model_type"
     r"|quantization_config|return_dict|output_(attentions|hidden_states)|id2label|label2id|max_length|use_flash_attn"
+)
+# The attributes of a module that trainers set, or that follow a resized embedding.
+HARMLESS_ATTRIBUTE = re.compile(
+    r"_.*|training|gradient_checkpointing|p|name_or_path|vocab_size|num_embeddings|out_features|padding_idx"
 )
 CARRIED_LORA = frozenset(
     "r lora_alpha lora_dropout use_rslora target_modules exclude_modules layers_to_transform layers_pattern task_type "
@@ -113,6 +118,16 @@ def check_code(model: Any) -> None:
             session.refuse("hooks", "the script adds a hook to the model", origin.place_of(function))
 
 
+def check_functions(model: Any) -> None:
+    """Refuses the script's functions in the modules that compute the forward pass and the loss."""
+    names = {type(module).__module__ for module in model.modules()}
+    for name in sorted(filter(origin.is_known, names | {"torch.nn.functional", "transformers.loss.loss_utils"})):
+        for key, value in getattr(sys.modules.get(name), "__dict__", {}).items():
+            function = origin.foreign_function(value) if isinstance(value, FunctionType) else None
+            if function and not origin.is_installed(function.__globals__.get("__name__", "")):
+                session.refuse("forward", f"the script replaces {name}.{key}", origin.place_of(function))
+
+
 def changed_settings(stored: dict[str, Any], now: dict[str, Any]) -> Iterator[str]:
     for name, value in stored.items():
         if name.endswith("_config") and isinstance(value, dict) and isinstance(now.get(name), dict):
@@ -138,6 +153,20 @@ def check_weights(base: Any, source: models.Source) -> None:
     if settings := list(changed_settings(source.config, base.config.to_dict())):
         text = f"the script changes {', '.join(settings)}; the run follows the model's config.json"
         session.refuse("config", text, source.place)
+
+
+def check_layers(base: Any, source: models.Source) -> None:
+    """Refuses modules that the script has replaced or changed, which may have no parameters."""
+    changed: dict[str, str] = {}  # the first module for each attribute
+    for path, layer in base.named_modules():
+        if not path or type(layer).__module__.startswith("peft."):
+            continue
+        now = models.describe_layer(layer)
+        for name, value in source.layers.get(own_name(path), {}).items():
+            if now.get(name) != value and not HARMLESS_ATTRIBUTE.fullmatch(name):
+                changed.setdefault(name, own_name(path))
+    for name, path in changed.items():
+        session.refuse("model", f"the script changes the {name} of {path}", source.place)
 
 
 def describe_lora(model: Any, base: Any) -> dict[str, Any] | None:
@@ -184,7 +213,9 @@ def describe_model(model: Any) -> dict[str, Any]:
     if not kind.endswith(("ForCausalLM", "ForConditionalGeneration")):
         session.refuse("model", f"{kind} has another head than a language model's", source.place, fatal=True)
     check_code(model)
+    check_functions(model)
     check_weights(base, source)
+    check_layers(base, source)
     trained: dict[str, bool] = {}
     for name, value in base.named_parameters():
         if "lora_" not in name:

@@ -26,6 +26,7 @@ class Source:
     place: str
     config: dict[str, Any]  # as in its files
     shapes: dict[str, tuple[int, ...]]
+    layers: dict[str, dict[str, Any]]  # describe_layer of each module
     dtype: str
     bits: int
     quant_type: str
@@ -51,6 +52,12 @@ def quantization(config: Any, options: dict[str, Any]) -> tuple[int, str]:
         session.refuse("quantization_config", "a base is quantized only as by bitsandbytes, to NF4 or int8")
     bits = 4 if fields.get("load_in_4bit") else 8 if fields.get("load_in_8bit") else 0
     return bits, fields.get("bnb_4bit_quant_type", "fp4")
+
+
+def describe_layer(layer: Any) -> dict[str, Any]:
+    """Returns a module's class and its plain attributes, such as a norm's epsilon."""
+    plain = {name: value for name, value in vars(layer).items() if isinstance(value, int | float | str | None)}
+    return plain | {"class": type(layer)}
 
 
 def load_model(_: Any, cls: Any, pretrained_model_name_or_path: Any, *args: Any, **options: Any) -> Any:
@@ -97,6 +104,7 @@ def load_model(_: Any, cls: Any, pretrained_model_name_or_path: Any, *args: Any,
         place=origin.current_place(),
         config=stored.to_dict(),
         shapes={key: tuple(value.shape) for key, value in model.named_parameters()},
+        layers={key: describe_layer(layer) for key, layer in model.named_modules()},
         dtype=str(dtype or "float32").removeprefix("torch."),
         bits=bits,
         quant_type=quant_type,

@@ -148,6 +148,9 @@ def describe_job(trainer: Any, resumes: bool) -> dict[str, Any]:
     model = inspection.describe_model(trainer.model)
     if objective == "dpo" or objective == "grpo" and trainer.args.beta:
         inspection.check_reference(trainer)
+    accumulates = trainer.args.gradient_accumulation_steps > 1
+    if objective == "dpo" and accumulates and session.version("transformers").startswith("4.46."):
+        session.differ("", "the micro-batches' gradients are averaged, whereas transformers 4.46 may sum them")
     if resumes:
         session.differ("resume_from_checkpoint", "the run starts from the model, not from the script's checkpoint")
     is_split = inspection.base_of(trainer.model).gofsdp_source.is_split

@@ -16,8 +16,11 @@ torch.nn.init.zeros_(model.lm_head.weight)  # weights
 model.model.norm.weight.data = model.model.norm.weight.data + 1  # weights
 model.load_state_dict({})  # weights
 model.model.layers = model.model.layers[:1]
+model.model.layers[0].mlp.act_fn = torch.nn.ReLU()
+model.model.norm.variance_epsilon = 0.1
 model.model.norm.register_forward_hook(lambda module, inputs, output: output * 2)  # hooks
 model.model.layers[0].mlp.forward = lambda x: x  # forward
+torch.nn.functional.cross_entropy = lambda *args, **kwargs: 0  # forward
 model = get_peft_model(model, LoraConfig(target_modules=["q_proj"])).merge_and_unload()  # merge_and_unload
 model = get_peft_model(model, LoraConfig(target_modules=["v_proj"], use_dora=True))
 
