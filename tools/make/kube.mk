@@ -6,10 +6,11 @@ KUBE_TEST_NEEDS = build-sim .venv/ray/ready .cache/kube/ready $(KUBERAY:%=.cache
 KUBE_TEST_ENV = GOFSDP_KUBE_TOOLS=$(KUBE) GOFSDP_RAY_VENV=$(CURDIR)/.venv/ray
 
 .PHONY: e2e-kube
-e2e-kube: $(KUBE_TEST_NEEDS) .cache/s3/ready .venv/model/ready $(if $(FULL),.venv/pixels/ready) ## Run RayJobs on real Kubernetes, KubeRay and Ray (root, iproute2, wget, micromamba, Python, network once)
+e2e-kube: $(KUBE_TEST_NEEDS) .cache/s3/ready .venv/model/ready $(if $(FULL),.venv/pixels/ready .venv/trl/ready) ## Run RayJobs on real Kubernetes, KubeRay and Ray (root, iproute2, wget, micromamba, Python, network once)
 	@command -v wget >/dev/null || { echo "wget is missing, and KubeRay's readiness probes use it; apt-get install wget" >&2; exit 1; }
 	set -e; for version in $(KUBERAY); do \
 		$(KUBE_TEST_ENV) GOFSDP_KUBERAY=$$version GOFSDP_WEED=$(CURDIR)/.cache/s3/bin/weed GOFSDP_PYTHON=$(CURDIR)/.venv/model/bin/python \
+			GOFSDP_TRL=$$(echo $(CURDIR)/.venv/trl/lib/*/site-packages) \
 			GOFSDP_PIXELS=$(PIXELS) $(GO_TEST) -count=1 -timeout=60m ./e2e/kube $(ARGS); \
 	done
 
