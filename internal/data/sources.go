@@ -76,7 +76,10 @@ func (s Settings) OfSource(i int) Settings {
 		s.Rows = rowdecode.PreferenceRows
 	}
 	t := source.Template
-	own := rowdecode.Template{Text: t.Text, Prompt: t.Prompt, Completion: t.Completion, Chosen: t.Chosen, Rejected: t.Rejected, Each: t.Each}
+	own := rowdecode.Template{
+		Text: t.Text, Prompt: t.Prompt, Completion: t.Completion,
+		Chosen: t.Chosen, Rejected: t.Rejected, Each: t.Each,
+	}
 	if own.IsSet() || source.Rows != "" {
 		own.Chat = s.Template.Chat && own.Text == ""
 		s.Template = own

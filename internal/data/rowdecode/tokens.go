@@ -138,7 +138,8 @@ func (x *Decoder) trainsPadding(t Tokens) bool {
 	const run = 3
 	isPadding := func(at int) bool {
 		isOther := func(id int32) bool { return id != t.IDs[at] }
-		return x.Tokenizer.Special(t.IDs[at]) && !slices.ContainsFunc(t.IDs[at:at+run], isOther) && !slices.Contains(t.Trained[at:at+run], false)
+		isTrained := !slices.Contains(t.Trained[at:at+run], false)
+		return isTrained && x.Tokenizer.Special(t.IDs[at]) && !slices.ContainsFunc(t.IDs[at:at+run], isOther)
 	}
 	return x.Tokenizer != nil && len(t.IDs) > run && (isPadding(0) || isPadding(len(t.IDs)-run))
 }
