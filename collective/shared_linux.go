@@ -74,7 +74,8 @@ func (l *sharedLink) barrier() (missing []int, err error) {
 		return nil, err
 	}
 	l.generation++
-	l.ranks[l.Rank].arrived.Store(l.generation)
+	// The last rank must see all arrivals. Swap is a full fence also under the race detector, where Store is not.
+	l.ranks[l.Rank].arrived.Swap(l.generation)
 	// Read the futex word before checking arrivals, so that the last rank's wakeup cannot be missed.
 	seen := l.head.wake.Load()
 	if all, err := l.allArrived(); err != nil || all {
