@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
 	"github.com/gofsdp/gofsdp/internal/export/serving"
@@ -64,7 +65,8 @@ func (r *preparedRank) describeTraining(sum train.Summary, finished bool) modelc
 func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t modelcard.Training, stream exportStream) error {
 	if r.start.Rank == 0 {
 		r.base.Media = r.run.Usage().Media
-		if r.run.Data.Tokenizer != nil && !r.run.Work.Data.Random() { // as for the record in the export
+		hasRecord := r.run.Data.Tokenizer != nil && !r.run.Work.Data.Random() && r.run.Usage().Fields()[usage.Key] != nil
+		if hasRecord { // so checkpoint export, which reads that record, writes the same card
 			r.base.Usage = new(r.run.Usage())
 			r.base.Usage.Thinking = chat.Thinking(r.rec.Data.EnableThinking)
 		}
