@@ -18,7 +18,7 @@ import (
 var (
 	yamlBlock  = regexp.MustCompile("(?ms)^ *```yaml\n(.*?)^ *```")
 	keyMention = regexp.MustCompile("(?:`|--set )((?:data|train|scaling|run)(?:\\.[a-z_0-9]+)+)[`:=]")
-	fileName   = regexp.MustCompile(`\.(yaml|jsonl?|csv|txt|parquet|zip|sbatch)$`)
+	fileName   = regexp.MustCompile(`\.(yaml|jsonl?|csv|txt|parquet|zip|sbatch|ipynb)$`)
 )
 
 // readFiles returns the contents of the files that match the patterns.

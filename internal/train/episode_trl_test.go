@@ -80,7 +80,7 @@ func scriptEpisodes(_ *testing.T, r *Run, got *grpoResult) any {
 // recordEpisodes trains agents with scripted turns, and writes their cases for replay.py into root. The result
 // compares them with TRL's. They are a part of TestGRPOMatchesTRL, because importing TRL takes longer than they do.
 func recordEpisodes(t *testing.T, root string) (compare func(*testing.T)) {
-	const code = "../tools/golden/grpo/agent.py:"
+	const code = "../../tools/golden/grpo/agent.py:"
 	base, adapterDir := agentWork(t, "qwen3"), filepath.Join(root, "agent-adapter")
 	adapted := base
 	adapted.Train.LoRA = LoRA{Rank: 2}

@@ -198,7 +198,7 @@ func zeroAdvantageShare(advantages []float64, groupSize int) float64 {
 // same Python rewards, which tie one group and return None for parts of others.
 func TestGRPOMatchesTRL(t *testing.T) {
 	needTRL(t)
-	const groupSize, rewards = 8, "../tools/golden/grpo/rewards.py:"
+	const groupSize, rewards = 8, "../../tools/golden/grpo/rewards.py:"
 	const plain, chat = `"the %d%s"`, `[{"role":"system","content":"the red fox"},{"role":"user","content":"%d%s"}]`
 	root := t.TempDir()
 	base, adapterDir := trlWork(t, root)
@@ -229,7 +229,7 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		{"token-advantages", chat, "", "group", 0.7, nil, "scored", 3, 0, true, 0.04},
 		{"group-loss", plain, "", "group", 1, nil, "scored", 1, 0, false, 0},
 	}
-	const advantages = "../tools/golden/grpo/advantages.py:"
+	const advantages = "../../tools/golden/grpo/advantages.py:"
 	losses := map[string]grpo.Settings{
 		"token-advantages":   {LossType: "grpo", Advantages: advantages + "by_token"},
 		"group-loss":         {Advantages: advantages + "listwise"},

@@ -34,6 +34,7 @@ func TestPreparationOverlapsTheDownload(t *testing.T) {
 func TestPreparePricesImages(t *testing.T) {
 	j := newJob(t, "")
 	j.CPUs = 10
+	j.Source = Disk
 	j.Volume = func() autoplan.Volume {
 		return autoplan.Volume{Steps: 100, Text: autoplan.TextSize{JPEGPixels: 600e9, OtherPixels: 10e9}}
 	}

@@ -9,9 +9,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/data"
-
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
+	"github.com/gofsdp/gofsdp/internal/data"
 )
 
 // trainedWeights returns the total weight of each target, keyed by the tokens that its row attends to
