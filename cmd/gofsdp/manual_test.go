@@ -74,6 +74,9 @@ func TestManualAtRealSize(t *testing.T) {
 	for _, file := range manualFiles(t) {
 		page, err := os.ReadFile(file)
 		mustSucceed(t, err)
+		if file == "../../docs/migrating/scripts.md" { // it needs transformers; make test-scripts runs such commands
+			continue
+		}
 		isTutorial := file == "../../docs/tutorial.md"
 		comparesNotes := isTutorial || strings.Contains(file, "/recipes/")
 		runsInFull := file == "../../README.md" || comparesNotes
