@@ -74,6 +74,7 @@ func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t mode
 			x := peft.Export{Spec: spec, Saved: roles.Trained(&r.run.Plan.Options)}
 			x.Model.Config = r.run.Model.Config
 			r.base.QuantizedBase = spec.NF4
+			r.base.HasExperts = r.run.Model.Config.Experts.Count > 0
 			r.base.Adapter = serving.DescribeAdapter(x.ConfigFiles()[hfcache.AdapterConfigFile])
 		}
 		r.base.NeedsRounding = r.run.Work.Train.Export != "bf16" && r.run.Rounding().NearestLoses()

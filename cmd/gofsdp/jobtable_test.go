@@ -131,6 +131,7 @@ var jobTable = pairwise.Table{
 	drawn("data.validation", "- [valid.jsonl]", valueWhen("", jobChoice.texts)),
 	drawn("data.holdout", "0.2", with("data.validation", "")),
 	drawn("data.holdout_by", "- prompt", with("data.validation", ""), when(jobChoice.supervised)),
+	drawn("data.holdout_hash", "- full", with("data.validation", "")),
 	drawn("data.seed", "- 7"),
 	drawn("data.cache_dir", "- .cache/other"),
 	drawn("data.chat_template", "- other.jinja", when(jobChoice.texts)),

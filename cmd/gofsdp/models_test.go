@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -54,6 +55,19 @@ func serveHub(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Setenv("HF_ENDPOINT", server.URL)
 	ts.Setenv("HF_HUB_OFFLINE", "0")
 	ts.Setenv("COMMIT", commit)
+}
+
+// serveReply implements "server REPLY", which sets $SERVER to an OpenAI-compatible server that gives every chat that reply.
+func serveReply(ts *testscript.TestScript, neg bool, args []string) {
+	checkUsage(ts, neg, args, 1, "server REPLY")
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /v1/models", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"data": [{"id": "tuned"}]}`) })
+	mux.HandleFunc("POST /v1/chat/completions", func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"choices": [{"message": {"role": "assistant", "content": %q}, "finish_reason": "stop"}]}`, args[0])
+	})
+	server := httptest.NewServer(mux)
+	ts.Defer(server.Close)
+	ts.Setenv("SERVER", server.URL+"/v1")
 }
 
 // writeQwen35 implements "qwen35 DIR", which writes a random model in the Hub's multimodal layout.

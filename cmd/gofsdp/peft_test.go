@@ -34,7 +34,8 @@ func runPython(ts *testscript.TestScript, neg bool, args []string) {
 	script, err := filepath.Abs(filepath.Join("../../tools/golden", args[0]))
 	ts.Check(err)
 	path := os.Getenv("GOFSDP_PEFT") + ":" + filepath.Join(filepath.Dir(script), "../chat")
-	if slices.Contains([]string{"images.py", "tower.py", "qwen25vl.py", "parts.py", "videos.py"}, filepath.Base(script)) { // the others must work without Pillow and torchvision
+	readsImages := slices.Contains([]string{"images.py", "tower.py", "qwen25vl.py", "parts.py", "videos.py"}, filepath.Base(script))
+	if readsImages || strings.HasSuffix(args[len(args)-1], ".png") { // the others must work without Pillow and torchvision
 		path += ":" + os.Getenv("GOFSDP_PIXELS")
 	}
 	ts.Setenv("PYTHONPATH", path)

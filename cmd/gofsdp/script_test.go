@@ -116,7 +116,7 @@ func runScripts(t *testing.T, dir string) {
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exits": exits, "unchanged": unchanged, "corpus": corpus, "bytes": writeBytes,
 			"same-settings": sameSettings, "json": jsonValue, "held-out": heldOut,
-			"model": completeModel, "hub": serveHub, "s3": s3Command,
+			"model": completeModel, "hub": serveHub, "server": serveReply, "s3": s3Command,
 			"qwen35": writeQwen35, "experts": writeExperts, "vl": writeVL,
 			"images": writeImages, "same-layout": sameLayout, "python": runPython, "loss": wantLoss, "same-drift": sameDrift,
 			"same-memory": sameMemory,

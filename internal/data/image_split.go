@@ -18,7 +18,7 @@ func (r *promptSet) splitCommonImages() {
 	common := imageref.Common(counts, len(r.rows))
 	for i, row := range r.rows {
 		if common != 0 && row.images == common && r.threshold > 0 {
-			r.rows[i].draw = r.draw(row.words)
+			r.rows[i].draw = r.draw(row.split)
 			r.Correct(commonImageCorrection)
 		}
 	}

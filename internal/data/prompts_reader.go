@@ -24,6 +24,7 @@ import (
 // render and tokenize batches of them, and the caller's goroutine writes those in order.
 type promptReader struct {
 	*corpus
+	fixed       wording
 	tokenizer   *tokenizer.Tokenizer
 	fileNumbers map[*file]int
 
@@ -99,6 +100,7 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 	if err := r.drawSamples(ctx); err != nil {
 		return err
 	}
+	r.fixed = r.findWording(ctx)
 	references := r.collectImagePaths()
 	err := r.renderAll(ctx, func(p *pendingPrompt) error {
 		err := r.store(p, out)
@@ -207,24 +209,28 @@ func (r *promptReader) render(p *pendingPrompt) {
 		return
 	}
 	q := &p.question
-	words, empty := wordHash{}.with(d.Prompt), strings.TrimSpace(d.Prompt) == ""
+	empty := strings.TrimSpace(d.Prompt) == ""
 	var images wordHash
 	if q.Chat {
 		history := d.Chat.Messages[:len(d.Chat.Messages)-1]
 		for _, m := range history {
 			images = images.withImages(m)
-			words = words.with(m.Content)
 			empty = empty && (m.Role == chat.System && len(history) > 1 || strings.TrimSpace(m.Content) == "")
 		}
 	}
 	if empty && !s.Environment || len(q.PromptIDs) == 0 {
 		return
 	}
+	words := d.promptWords(q.Chat)
+	split := words
 	if s.Environment {
-		words = wordHash{}.with(gjson.Get(q.Row, "@ugly").Raw)
+		words = wordHash{}.with(gjson.Get(q.Row, "@ugly").Raw).sum
+	} else if bare := r.fixed.remove(d); bare != d {
+		split = bare.promptWords(q.Chat)
 	}
 	row := promptfile.Row{
-		File: uint32(r.fileNumbers[d.file]), WordHash: words.sum, ImageHash: images.sum, Chat: q.Chat, HasReasoning: q.HasReasoning,
+		File: uint32(r.fileNumbers[d.file]), WordHash: words, SplitHash: split, ImageHash: images.sum,
+		Chat: q.Chat, HasReasoning: q.HasReasoning,
 		PromptIDs: q.PromptIDs, Where: q.Where, Row: q.Row, Prompt: q.Prompt, Reply: q.Reply, Input: d.promptInput(*q, *s),
 		Answer: q.Answer, UserText: q.UserText, ToolCalls: q.ToolCalls, Tools: q.Tools, Turns: encodeTurns(d.turns),
 	}
@@ -235,6 +241,15 @@ func (r *promptReader) render(p *pendingPrompt) {
 		row.History = history.Encode()
 	}
 	p.record = row.Append(make([]byte, 0, 2*len(q.Row)+3*len(q.Prompt)+256))
+}
+
+// promptWords hashes the words before the answer of a row whose question has been rendered.
+func (d *document) promptWords(isChat bool) uint64 {
+	words := wordHash{}.with(d.Prompt)
+	for i := 0; isChat && i < len(d.Chat.Messages)-1; i++ {
+		words = words.with(d.Chat.Messages[i].Content)
+	}
+	return words.sum
 }
 
 // store writes a row, or counts it as skipped.

@@ -39,8 +39,9 @@ type promptRow struct {
 	*Prompt
 	file   *promptFileInfo
 	words  uint64  // hash of the prompt, regardless of white space and the chat template; with an environment, of the row
+	split  uint64  // words without the wording
 	images uint64  // hash of its images, or 0
-	draw   float64 // a function of the images, or else of words; see turn.splitKey
+	draw   float64 // a function of the images, or else of split; see turn.splitKey
 }
 
 // preparePrompts is cache.prepare for Settings.ForPrompts.
@@ -166,13 +167,14 @@ func (r *promptSet) load() error {
 		prompts = append(prompts, r.newPrompt(stored))
 		row := promptRow{
 			Prompt: &prompts[len(prompts)-1], file: &notes.Files[stored.File],
-			words: stored.WordHash, images: stored.ImageHash,
+			words: stored.WordHash, split: stored.SplitHash, images: stored.ImageHash,
 		}
 		if s.Environment { // even equal rows are different tasks if reset draws one
 			copies[stored.WordHash]++
 			row.words = mix(stored.WordHash + mix(copies[stored.WordHash]))
+			row.split = row.words
 		}
-		row.draw = r.draw(cmp.Or(row.images, row.words))
+		row.draw = r.draw(cmp.Or(row.images, row.split))
 		switch drop := drops[row.file.Source]; {
 		case r.excludePrompt(len(prompts)-1, stored):
 		case drop && s.limitsPrompts() && len(row.PromptIDs) > s.PromptLength:

@@ -30,6 +30,8 @@ const (
 	TokenizerTrain = "train"
 	// HoldoutByPrompt is the value of Settings.HoldoutBy that keeps equal prompts in one split.
 	HoldoutByPrompt = "prompt"
+	// HoldoutHashFull is the value of Settings.HoldoutHash with which the wording of the prompts changes the split.
+	HoldoutHashFull = "full"
 )
 
 // The values of ChatRendering, Loss, LongRows and BadRows other than their defaults.
@@ -66,6 +68,7 @@ type Settings struct {
 	MaxBytes       int64              `yaml:"max_bytes" default:"0" min:"0" help:"Read whole documents of path, in order, up to this many bytes of text; 0 reads all."`
 	Holdout        float64            `yaml:"holdout" default:"0.02" help:"Fraction of the documents held out for validation, below 1; 0 trains without validation."`
 	HoldoutBy      string             `yaml:"holdout_by" default:"row" enum:"row,prompt" help:"What holdout draws: row keeps only identical rows in one split, and prompt all rows with the same prompt or, if it has images, with the same images. Preference pairs and GRPO's rows are always split by prompt."`
+	HoldoutHash    string             `yaml:"holdout_hash" default:"input" enum:"input,full" help:"Text that decides whether a row is held out. input leaves out a shared system prompt, the instruction and the fixed text of template.prompt, so runs that differ in those hold out the same rows; full includes them."`
 	Seed           int64              `yaml:"seed" default:"0" help:"Seed for the held-out split and for shuffling."`
 	SequenceLength int                `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
 

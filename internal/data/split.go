@@ -89,7 +89,7 @@ type digestOf struct {
 
 // scan validates, hashes and splits all documents. Each draws a number from its
 // contents, or its prompt, and the seed, so it stays in its split when other documents
-// are added or removed, and duplicates stay together.
+// are added or removed, and duplicates stay together. The wording of the prompts does not count.
 func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	if err := c.drawSamples(ctx); err != nil {
 		return err
@@ -105,9 +105,13 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	check := &leakCheck{task: c.task, active: c.threshold != holdOutAll && (holdsOut || c.task.rows != nil)}
 	c.checksLeaks = check.active
 	defer func() { c.checksLeaks = false }()
+	var fixed wording
+	if c.threshold > 0 {
+		fixed = c.findWording(ctx)
+	}
 	var common openings
 	if c.splitsByPrompt() || c.settings.hasPairs() && c.images != nil && c.threshold > 0 && c.threshold != holdOutAll {
-		common = c.findOpenings(ctx)
+		common = c.findOpenings(ctx, fixed)
 	}
 	var missing [256]bool
 	for _, b := range c.missingBytes {
@@ -117,6 +121,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	var size int64
 	var previous rows.Row
 	var previousKey uint64
+	var buf []byte
 	var sampler chat.RequestSampler
 	err := c.each(ctx, func(d *document) error {
 		if d.Tokens != nil && c.Tokenizer == nil {
@@ -143,9 +148,13 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		if c.stats.Documents == math.MaxInt32 {
 			return errors.New("data.path: more than 2^31-1 documents; set data.max_bytes")
 		}
-		splitKey := d.splitKey
-		if common != nil && (d.Rejected == nil || common.hasImages(d.lastTurn())) {
-			if prompt, ok := common.promptKey(d); ok {
+		bare := fixed.remove(d)
+		if bare != d {
+			buf = bare.hashRow(buf)
+		}
+		splitKey := bare.splitKey
+		if common != nil && (d.Rejected == nil || common.hasImages(bare.lastTurn())) {
+			if prompt, ok := common.promptKey(bare); ok {
 				splitKey = prompt
 			}
 		}

@@ -23,12 +23,12 @@ func (o openings) hasImages(t turn) bool { return t.images != 0 && o[content{t.i
 const openingSample = 1000
 
 // findOpenings ignores errors, which the next full pass reports.
-func (c *corpus) findOpenings(ctx context.Context) openings {
+func (c *corpus) findOpenings(ctx context.Context, fixed wording) openings {
 	counts := map[content]int{}
 	images := map[uint64]int{}
 	rows := 0
 	_ = c.each(ctx, func(d *document) error {
-		turns := slices.Collect(d.turns)
+		turns := slices.Collect(fixed.remove(d).turns)
 		for _, t := range turns[:max(len(turns)-1, 0)] {
 			counts[t.question()]++
 		}
@@ -96,9 +96,10 @@ func (d *Data) CountPrompts(ctx context.Context) (rows, distinct int, err error)
 		return 0, 0, err
 	}
 	var keys []uint64
-	common := c.findOpenings(ctx)
+	fixed := c.findWording(ctx)
+	common := c.findOpenings(ctx, fixed)
 	err = c.each(ctx, func(doc *document) error {
-		if key, ok := common.promptKey(doc); ok && !doc.file.validation {
+		if key, ok := common.promptKey(fixed.remove(doc)); ok && !doc.file.validation {
 			keys = append(keys, key)
 		}
 		return nil

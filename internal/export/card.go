@@ -12,7 +12,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
@@ -28,7 +27,7 @@ import (
 // checkpointCard returns the model card and license files for the weights of a step in the checkpoint dir.
 func checkpointCard(
 	ctx context.Context, kind modelcard.Kind, dir string, m *checkpoint.Manifest, step int,
-	l layout.Layout, dtype safetensors.DType, o Options,
+	x hf.Export, o Options,
 ) map[string][]byte {
 	rec := recordOf(ctx, dir, m, step)
 	var base modelcard.Base
@@ -37,8 +36,9 @@ func checkpointCard(
 		base, err = checkpointBase(ctx, dir, m, rec.Model.WeightsDir)
 		o.warnOfLicense(err)
 	}
-	base.Layout = l
-	base.NeedsRounding = dtype == safetensors.F32 && m.Rounding().NearestLoses()
+	base.Layout = x.Layout
+	base.HasExperts = x.Config.Experts.Count > 0
+	base.NeedsRounding = x.Type == safetensors.F32 && m.Rounding().NearestLoses()
 	return modelcard.Files(kind, o.withServing(ctx, base, dir), modelcard.Describe(m.CardSettings(), rec))
 }
 
@@ -151,6 +151,7 @@ func adapterCard(
 		}
 	}
 	base.Layout = x.Layout
+	base.HasExperts = src.Config.Experts.Count > 0
 	base.NeedsRounding = x.Type == safetensors.F32
 	return modelcard.Files(o.adapterKind(), o.withServing(ctx, base, f.Dir), training)
 }

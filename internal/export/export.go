@@ -115,7 +115,7 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 		return source, writeCheckpoint(ctx, source, state, out, m, o, hf.Export{
 			Type:       dtype,
 			Stochastic: rounding.Stochastic(),
-			Extra:      checkpointCard(ctx, modelcard.Full, source, m, step, m.Layout, dtype, o),
+			Extra:      checkpointCard(ctx, modelcard.Full, source, m, step, hf.Export{Layout: m.Layout, Type: dtype}, o),
 
 			TokenizerConfig: o.tokenizerConfig(ctx, source),
 		})
@@ -139,7 +139,7 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	var x peft.Export
 	var opened *peft.Adapter // nil for a checkpoint
 	card := func(x hf.Export) map[string][]byte {
-		return checkpointCard(ctx, o.adapterKind(), source, m, step, x.Layout, x.Type, o)
+		return checkpointCard(ctx, o.adapterKind(), source, m, step, x, o)
 	}
 	if m == nil {
 		var src model.Source

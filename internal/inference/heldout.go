@@ -19,9 +19,46 @@ import (
 
 // prepareHeldOut is eval --held-out. It splits the data of the model's run again, and scores all of the held-out rows.
 func (j Job) prepareHeldOut(ctx context.Context, in Input) (Work, error) {
+	w, err := j.heldOutWork(ctx, in)
+	if err != nil {
+		return Work{}, err
+	}
+	load := func(input *passInput, cfg model.Config) (*task.Task, error) {
+		return loadHeldOut(ctx, in, w, input, cfg)
+	}
+	return j.taskWork(func(replies io.Writer, deliver func(*record.Task)) (*Pass, error) {
+		return j.Model.prepareTask(w.Train.Task, replies, j.report, deliver, load)
+	})
+}
+
+// heldOutOnServer is eval --held-out with the replies of a server.
+func (j Job) heldOutOnServer(
+	ctx context.Context, in Input, server Server, replies io.Writer, log func(string, ...any),
+) (*record.Task, error) {
+	w, err := j.heldOutWork(ctx, in)
+	if err != nil {
+		return nil, err
+	}
+	w.Train.Task.ForServer = true
+	input, err := j.Model.inputWithoutWeights()
+	if err != nil {
+		return nil, exit.User(err)
+	}
+	t, err := loadHeldOut(ctx, in, w, input, input.src.Config)
+	if input.dataset != nil {
+		defer input.dataset.Close() // only read
+	}
+	if err != nil {
+		return nil, exit.User(err)
+	}
+	return server.check(ctx, t, w.Train.Task, input.tok, input.images, replies, log)
+}
+
+// heldOutWork returns the settings of the model's run, with local paths.
+func (j Job) heldOutWork(ctx context.Context, in Input) (train.Work, error) {
 	if in.Trained.Run == nil {
-		return Work{}, exit.User(fmt.Errorf("--held-out: %q is neither a run directory nor its model or adapter; name one, or the files to evaluate",
-			j.Config.Model))
+		return train.Work{}, exit.User(fmt.Errorf(
+			"--held-out: %q is neither a run directory nor its model or adapter; name one, or the files to evaluate", j.Config.Model))
 	}
 	w := train.Work{Data: in.Trained.Run.Data, Train: in.Trained.Run.Train}
 	w.Train.Task = heldOutSettings(w.Train.Task, j.Config.Train.Task, in)
@@ -29,36 +66,37 @@ func (j Job) prepareHeldOut(ctx context.Context, in Input) (Work, error) {
 	w.Data.Tokenizer, w.Data.ChatTemplate = data.TokenizerModel, ""
 	w.Data.Replay, w.Data.ReplayPrompts = 0, nil
 	w.Data.CacheDir = j.Rows.CacheDir
-	unreadable := func(err error) error {
-		return fmt.Errorf("--held-out reads the data that %q names, with relative paths from this directory: %w", in.Trained.ConfigFile, err)
-	}
 	if err := fetch.Data(ctx, &w.Data, &w.Train.Task.Path, j.Log); err != nil {
-		return Work{}, exit.User(unreadable(err))
+		return w, exit.User(in.unreadableRunData(err))
 	}
-	load := func(input *passInput, cfg model.Config) (*task.Task, error) {
-		w.Data = input.settings(w.Data)
-		d, err := w.OpenData(ctx, cfg, input.tok, nil)
-		if err != nil {
-			return nil, unreadable(err)
-		}
-		input.dataset, input.images = d, d.Images
-		now := d.HeldOut.Tokens()
-		if d.Prompts != nil {
-			now = grpo.PromptTokens(d.Prompts.HeldOut)
-		}
-		if tokens, known := in.Trained.Data.HeldOutTokens.Get(); known && tokens != now {
-			return nil, fmt.Errorf("--held-out: the run's data has changed, so these rows may have been trained on: it held out %d tokens, and now %d; "+
-				"restore the files, or name files of new rows with --task", tokens, now)
-		}
-		t, err := w.WholeHeldOutTask(ctx, d)
-		if errors.Is(err, task.ErrNoHeldOutRows) {
-			err = errors.New("--held-out: the run held out no row with a prompt and an answer; name the files to evaluate")
-		}
-		return t, err
+	return w, nil
+}
+
+func (in Input) unreadableRunData(err error) error {
+	return fmt.Errorf("--held-out reads the data that %q names, with relative paths from this directory: %w", in.Trained.ConfigFile, err)
+}
+
+// loadHeldOut returns the task of the rows that w holds out. It sets input.dataset, which the caller closes also after an error.
+func loadHeldOut(ctx context.Context, in Input, w train.Work, input *passInput, cfg model.Config) (*task.Task, error) {
+	w.Data = input.settings(w.Data)
+	d, err := w.OpenData(ctx, cfg, input.tok, nil)
+	if err != nil {
+		return nil, in.unreadableRunData(err)
 	}
-	return j.taskWork(func(replies io.Writer, deliver func(*record.Task)) (*Pass, error) {
-		return j.Model.prepareTask(w.Train.Task, replies, j.report, deliver, load)
-	})
+	input.dataset, input.images = d, d.Images
+	now := d.HeldOut.Tokens()
+	if d.Prompts != nil {
+		now = grpo.PromptTokens(d.Prompts.HeldOut)
+	}
+	if tokens, known := in.Trained.Data.HeldOutTokens.Get(); known && tokens != now {
+		return nil, fmt.Errorf("--held-out: the run's data has changed, so these rows may have been trained on: it held out %d tokens, and now %d; "+
+			"restore the files, or name files of new rows with --task", tokens, now)
+	}
+	t, err := w.WholeHeldOutTask(ctx, d)
+	if errors.Is(err, task.ErrNoHeldOutRows) {
+		err = errors.New("--held-out: the run held out no row with a prompt and an answer; name the files to evaluate")
+	}
+	return t, err
 }
 
 // heldOutSettings returns the run's way to score a reply, with the flags of eval on top.

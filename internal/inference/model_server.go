@@ -36,11 +36,6 @@ type Server struct {
 func (m Model) TaskOnServer(
 	ctx context.Context, server Server, s task.Settings, rows data.Settings, replies io.Writer, log func(string, ...any),
 ) (*record.Task, error) {
-	client, err := openai.New(server.URL, server.Key, server.Timeout)
-	if err != nil {
-		return nil, exit.User(err)
-	}
-	defer client.Close()
 	tok, withImages, err := m.openWithoutWeights()
 	if err != nil {
 		return nil, exit.User(err)
@@ -56,6 +51,19 @@ func (m Model) TaskOnServer(
 	if err != nil {
 		return nil, exit.User(err)
 	}
+	return server.check(ctx, t, s, tok, images, replies, log)
+}
+
+// check scores the server's replies to a task that was read with the settings s.
+func (server Server) check(
+	ctx context.Context, t *task.Task, s task.Settings, tok *tokenizer.Tokenizer, images *data.ImageTable,
+	replies io.Writer, log func(string, ...any),
+) (*record.Task, error) {
+	client, err := openai.New(server.URL, server.Key, server.Timeout)
+	if err != nil {
+		return nil, exit.User(err)
+	}
+	defer client.Close()
 	imagefeed.NoteVideoLimits(images, orDiscard(log))
 	imagefeed.WarnOfDamage(images, orDiscard(log))
 	trained, _ := usage.Read(tok.Dir())
@@ -81,16 +89,23 @@ func (m Model) openWithoutWeights() (*tokenizer.Tokenizer, func(data.Settings) d
 		trained, _ := usage.Read(m.Name)
 		return tok, func(s data.Settings) data.Settings { return trained.Complete(s).ForImages(m.Name, tok.VocabSize()) }, nil
 	}
-	src, a, err := peft.Resolve(m.Name, m.Base)
+	input, err := m.inputWithoutWeights()
 	if err != nil {
 		return nil, nil, err
 	}
-	m.Device = nil
-	input := passInput{src: a.Model(src)}
-	if input.tok, _, err = m.openFiles(src, a); err != nil {
-		return nil, nil, err
-	}
 	return input.tok, input.settings, nil
+}
+
+// inputWithoutWeights reads the model's config and tokenizer. Unlike openWithoutWeights, it always needs an adapter's base.
+func (m Model) inputWithoutWeights() (*passInput, error) {
+	src, a, err := peft.Resolve(m.Name, m.Base)
+	if err != nil {
+		return nil, err
+	}
+	m.Device = nil
+	input := &passInput{src: a.Model(src)}
+	input.tok, _, err = m.openFiles(src, a)
+	return input, err
 }
 
 // FindTrainedRows is data.FindTrainedRows for the run that has trained the model. Its Data is from DataSettings.

@@ -13,8 +13,9 @@ import (
 
 // RunOnServer evaluates the job's task with Model.TaskOnServer. It downloads the rows, and the model without its weights.
 func (j Job) RunOnServer(ctx context.Context, server Server, replies io.Writer, report func(string, ...any)) (*record.Task, error) {
+	heldOut := j.Config.Train.ScoresHeldOut(j.Config.Data)
 	err := fetch.EvalData(ctx, &j.Rows, j.Log)
-	if err == nil && !peft.HasOwnTokenizer(j.Model.Name) {
+	if err == nil && (heldOut || !peft.HasOwnTokenizer(j.Model.Name)) {
 		j.Model.Name, err = fetch.ModelWithBase(ctx, j.Model.Name, j.Model.Base, j.Rows.CacheDir, hub.Options{Log: j.Log})
 	}
 	if err != nil {
@@ -25,14 +26,17 @@ func (j Job) RunOnServer(ctx context.Context, server Server, replies io.Writer, 
 	task.Path = j.Rows.Path
 	in := Input{Args: j.Config.Data.Path, Explicit: j.Explicit, Rows: &j.Rows, Task: &task, Log: j.Log}
 	in.Trained = j.loadTrained(ctx)
+	if in.Trained.Tools {
+		j.Log("note: the model was trained on episodes, and --server scores single replies, with only the tools that the rows list")
+	}
+	if heldOut {
+		return j.heldOutOnServer(ctx, in, server, replies, report)
+	}
 	if err := in.FollowTraining(ctx, j.Model); err != nil {
 		return nil, err
 	}
 	if err := j.checkTrainedRows(ctx, in); err != nil {
 		return nil, err
-	}
-	if in.Trained.Tools {
-		j.Log("note: the model was trained on episodes, and --server scores single replies, with only the tools that the rows list")
 	}
 	return j.Model.TaskOnServer(ctx, server, task, j.Rows, replies, report)
 }

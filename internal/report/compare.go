@@ -120,7 +120,7 @@ func (c *Comparison) rank() {
 		}
 	} else if !sameRows {
 		c.Warnings = append(c.Warnings, "The runs have scored other rows, so none is named the best. "+
-			"To compare prompts or datasets, give all runs one file as train.task.path.")
+			"To compare them, give all runs one file as train.task.path.")
 		return
 	}
 	c.Best = c.Runs[best].Name

@@ -25,6 +25,7 @@ func (r *Run) describeUse() (u usage.Record) {
 	u.RewardArguments = t.GRPO.RewardArguments != ""
 	u.Plain = r.Data.Stats.PlainPrompts
 	u.HasSystem = r.Data.Requests().System != ""
+	u.Variables = usage.PublicVariables(r.Data.Requests().Variables)
 	if r.Data.Images.MaxTokens() > 0 {
 		u.ImageTokens, u.ImageMinTokens = r.Work.imageLimit(), r.Work.Data.Images.MinTokens
 	}

@@ -3,9 +3,11 @@
 package usage
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 )
@@ -42,6 +44,8 @@ type Record struct {
 	// HasSystem and HasInstruction say that the prompts had those.
 	HasSystem      bool `json:"system,omitempty"`
 	HasInstruction bool `json:"instruction,omitempty"`
+	// Variables are the chat_template_kwargs that the chats shared, as a JSON object; see PublicVariables.
+	Variables string `json:"variables,omitempty"`
 	// Prompts has their text. Only gofsdp checkpoint export --with-prompts sets it.
 	Prompts *Prompts `json:"prompts,omitempty"`
 	// HiddenTokens is set if the model writes tokens that servers drop from replies. StopTokens end its replies.
@@ -59,6 +63,37 @@ type Record struct {
 type Prompts struct {
 	System      string `json:"system,omitempty"`
 	Instruction string `json:"instruction,omitempty"` // a value of data.instruction
+	Variables   string `json:"variables,omitempty"`   // Record.Variables with their text
+}
+
+// HiddenText stands for text in Record.Variables.
+const HiddenText = "TEXT"
+
+var (
+	variableName = lazyregexp.New(`^[A-Za-z_]\w{0,63}$`)
+	effortLevel  = lazyregexp.New(`^"(none|minimal|low|medium|high)"$`)
+)
+
+// PublicVariables returns a JSON object of chat_template_kwargs with HiddenText for each value that may be prompt text.
+// It keeps numbers, truth values and the level of reasoning_effort.
+func PublicVariables(object string) string {
+	var all map[string]json.RawMessage
+	_ = json.Unmarshal([]byte(object), &all) // an empty or malformed object has none
+	public := map[string]any{}
+	for name, value := range all {
+		switch {
+		case !variableName.MatchString(name):
+		case !strings.ContainsAny(string(value), `"[{`), name == "reasoning_effort" && effortLevel.MatchString(string(value)):
+			public[name] = value
+		default:
+			public[name] = HiddenText
+		}
+	}
+	if len(public) == 0 {
+		return ""
+	}
+	text, _ := json.Marshal(public) // the values were JSON
+	return string(text)
 }
 
 // Replies is what a server must know of the model's replies. Each field is from the latest stage whose rows show it.

@@ -10,6 +10,7 @@ import (
 type Row struct {
 	File               uint32 // index of the data file
 	WordHash           uint64
+	SplitHash          uint64 // WordHash without the fixed text of the prompt
 	ImageHash          uint64
 	Chat, HasReasoning bool
 
@@ -32,7 +33,7 @@ func (r *Row) texts() [11]*string {
 }
 
 // fixedSize is that of the fields before the token ids.
-const fixedSize = 32
+const fixedSize = 40
 
 // minShared is the length from which a text is looked for in the earlier ones.
 const minShared = 48
@@ -40,7 +41,7 @@ const minShared = 48
 // Append adds the record of r to b:
 //
 //	File, the numbers of PromptIDs and ImageIDs, and the flags, as uint32
-//	WordHash and ImageHash, as uint64
+//	WordHash, SplitHash and ImageHash, as uint64
 //	PromptIDs and ImageIDs
 //	for each text, its length and its offset in the record as uvarints; the offset 0 means that its bytes follow
 //	zeros to a multiple of 4 bytes
@@ -58,7 +59,9 @@ func (r *Row) Append(b []byte) []byte {
 	for _, n := range [...]int{int(r.File), len(r.PromptIDs), len(r.ImageIDs), flags} {
 		b = le.AppendUint32(b, uint32(n))
 	}
-	b = le.AppendUint64(le.AppendUint64(b, r.WordHash), r.ImageHash)
+	for _, hash := range [...]uint64{r.WordHash, r.SplitHash, r.ImageHash} {
+		b = le.AppendUint64(b, hash)
+	}
 	for _, ids := range [...][]int32{r.PromptIDs, r.ImageIDs} {
 		for _, id := range ids {
 			b = le.AppendUint32(b, uint32(id))
@@ -89,7 +92,10 @@ func parseRow(b []byte) (r Row, size int, ok bool) {
 	tokens := int(le.Uint32(b[4:]))
 	images := int(le.Uint32(b[8:]))
 	flags := le.Uint32(b[12:])
-	r = Row{File: le.Uint32(b), WordHash: le.Uint64(b[16:]), ImageHash: le.Uint64(b[24:]), Chat: flags&1 != 0, HasReasoning: flags&2 != 0}
+	r = Row{
+		File: le.Uint32(b), WordHash: le.Uint64(b[16:]), SplitHash: le.Uint64(b[24:]), ImageHash: le.Uint64(b[32:]),
+		Chat: flags&1 != 0, HasReasoning: flags&2 != 0,
+	}
 	at := fixedSize + 4*(tokens+images)
 	if at >= len(b) {
 		return r, 0, false

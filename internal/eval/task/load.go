@@ -57,7 +57,9 @@ func (s Settings) LoadHeldOut(ctx context.Context, rows data.Settings, d *data.D
 	if s.Automatic() {
 		s.Limit = samplelimit.MaxTaskRows
 	}
-	t, err := s.newTask(s.Reader(thinking, nil).HeldOut(ctx, rows, d), rows, d.Tokenizer, d.StopTokens(), TrainedAnswers(d))
+	reader := s.Reader(thinking, nil)
+	reader.Conversations = s.ForServer
+	t, err := s.newTask(reader.HeldOut(ctx, rows, d), rows, d.Tokenizer, d.StopTokens(), TrainedAnswers(d))
 	if errors.Is(err, ErrNoRows) {
 		err = ErrNoHeldOutRows
 	} else if err == nil && s.Automatic() {

@@ -23,6 +23,8 @@ type Settings struct {
 	Think         bool   `yaml:"think" default:"false" help:"Let the model reason even if it was trained without reasoning, for which templates such as Qwen3's add an empty think block."`
 
 	HeldOut bool `yaml:"held_out" default:"false" help:"If path is empty, evaluate the held-out rows: up to 1000, as many as fit the time limit of train.sample, and at least 20 if the answers are short. With limit or min_accuracy, time does not reduce them."`
+	// ForServer is no key. It makes LoadHeldOut keep the messages of each row.
+	ForServer bool `yaml:"-" json:"-"`
 
 	AnswerMarker string `yaml:"answer_marker" default:"auto" enum:"auto,none,boxed,tags,hashes,line,phrase,last_number" help:"Where a reply gives its answer, which is then compared by value: in a LaTeX box, in answer tags, after ####, after Answer:, after 'the answer is', or as its last number. none compares all text after a think block; so does auto, unless all expected texts end with ####."`
 	Aliases      bool   `yaml:"aliases" default:"false" help:"An expected answer that is a list, or a list of lists, accepts each of its items."`

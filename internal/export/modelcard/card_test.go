@@ -166,3 +166,33 @@ func TestCardHasImageMinimum(t *testing.T) {
 		}
 	}
 }
+
+func TestExampleFollowsTheRows(t *testing.T) {
+	chats := usage.Record{Chat: true, Variables: `{"persona":"Private","reasoning_effort":"low","brief":true}`}
+	shared := chats
+	shared.Prompts = &usage.Prompts{Variables: chats.Variables}
+	text := Describe(map[string]string{"data.path": "[book.txt]"}, new(record.Run))
+	for name, c := range map[string]struct {
+		base     Base
+		training Training
+		want     string // empty for no example
+	}{
+		"plain text":    {Base{}, text, `inputs = tokenizer(text, `},
+		"random tokens": {Base{}, Describe(map[string]string{"data.path": "[random]"}, new(record.Run)), ""},
+		"unknown rows":  {Base{}, Training{}, ""},
+		"images":        {Base{Usage: &chats, Media: usage.Media{ImageTokens: 8}}, Training{}, "inputs = processor.apply_chat_template("},
+		"NF4":           {Base{Usage: &chats, QuantizedBase: true}, Training{}, "quantization_config=nf4"},
+		"NF4 experts":   {Base{Usage: &chats, QuantizedBase: true, HasExperts: true}, Training{}, "Merge it"},
+		"variables":     {Base{Usage: &chats}, Training{}, `variables = {"brief": True, "persona": "TEXT", "reasoning_effort": "low"}  #`},
+		"with prompts":  {Base{Usage: &shared}, Training{}, `variables = {"persona": "Private", "reasoning_effort": "low", "brief": True}` + "\n"},
+	} {
+		c.base.pretrained = true
+		if got := c.base.example(Adapter, c.training); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("%s: want %q in the example:\n%s", name, c.want, got)
+		}
+	}
+	carried, _ := ReadTraining(dirWith(t, Files(Adapter, Base{pretrained: true}, text)))
+	if !carried.plainText {
+		t.Error("a merge of an adapter for plain text loses the example")
+	}
+}

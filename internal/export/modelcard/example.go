@@ -4,12 +4,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/export/serving"
 )
 
 const (
@@ -18,27 +20,47 @@ const (
 	// These lines of the example stand for text that a card shows only on request.
 	systemPlaceholder = `system = "SYSTEM PROMPT"  # that of training, which this export leaves out`
 	promptPlaceholder = `prompt = text  # add the instruction of training, which this export leaves out`
+	variablesComment  = `  # those of training, whose text this export leaves out`
 )
 
-// markerToken matches a token that cannot be private text.
-var markerToken = lazyregexp.New(`^[<\[][\pL\pN_|｜▁/]{1,40}[>\]]$`)
+var (
+	// markerToken matches a token that cannot be private text.
+	markerToken = lazyregexp.New(`^[<\[][\pL\pN_|｜▁/]{1,40}[>\]]$`)
+	// variablesPlaceholder matches the line of usage.Record.Variables if those have text.
+	variablesPlaceholder = lazyregexp.New(`(?m)^variables = .*` + variablesComment + `$`)
+)
 
-// example returns a section with a Python program that prints the model's greedy reply. It is empty for a
-// model without a record of its rows, one that was trained on images, and an adapter that PEFT cannot load as it was trained.
+// example returns a section with a Python program that prints the model's greedy reply. It is empty if the kind of the rows
+// is not known, for videos, of which transformers chooses other frames, and for an adapter whose base has no files.
 func (b Base) example(kind Kind, t Training) string {
+	if b.Usage == nil && t.plainText {
+		b.Usage = new(usage.Record)
+	}
 	u := b.Usage
-	if u == nil || kind == Checkpoint || b.ImageTokens > 0 || kind == Adapter && (!b.pretrained || b.QuantizedBase) {
+	if u == nil || kind == Checkpoint || b.Videos.FrameTokens > 0 || kind == Adapter && !b.pretrained {
 		return ""
+	} else if kind == Adapter && b.QuantizedBase && b.HasExperts {
+		return usageHeading + "\nIt was trained on routed experts in NF4, which transformers does not quantize. " +
+			"Merge it with `gofsdp checkpoint export ADAPTER merged`, and use the example in that model's card.\n"
+	}
+	intro := "This prints the greedy reply to `INPUT`."
+	if b.ImageTokens > 0 {
+		intro = "This prints the greedy reply to the image file `IMAGE` and the text `INPUT`. If the rows had the text first, swap the two."
+	} else if t.plainText {
+		intro = "This prints the greedy continuation of `INPUT`."
 	}
 	lines := append(b.loadingLines(kind), "", `text = "INPUT"`)
 	prompt := "text"
 	if u.HasInstruction || u.Prompts != nil && u.Prompts.Instruction != "" {
 		lines, prompt = append(lines, promptPlaceholder), "prompt"
 	}
-	if u.Chat || !u.Plain && strings.Contains(t.sections, servingHeading) { // only plain text lacks that section
+	if b.ImageTokens > 0 || u.Chat || !u.Plain && strings.Contains(t.sections, servingHeading) { // only plain text lacks that section
 		lines = append(lines, b.chatLines(prompt)...)
 	} else {
 		lines = append(lines, fmt.Sprintf(`inputs = tokenizer(%s, return_tensors="pt")`, prompt))
+	}
+	if kind == Adapter && b.QuantizedBase { // bitsandbytes uses a GPU if there is one
+		lines = append(lines, "inputs = inputs.to(model.device)")
 	}
 	options := "max_new_tokens=256, do_sample=False, repetition_penalty=1.0"
 	if len(u.StopTokens) > 0 && !slices.ContainsFunc(u.StopTokens, func(token string) bool { return !markerToken.MatchString(token) }) {
@@ -47,7 +69,7 @@ func (b Base) example(kind Kind, t Training) string {
 	}
 	lines = append(lines, "output = model.generate(**inputs, "+options+")",
 		`print(tokenizer.decode(output[0, inputs["input_ids"].shape[1]:], skip_special_tokens=True))`)
-	return usageHeading + "\nThis prints the greedy reply to `INPUT`. `MODEL` is this directory, or its name on the Hub.\n\n```python\n" +
+	return usageHeading + "\n" + intro + " `MODEL` is this directory, or its name on the Hub.\n\n```python\n" +
 		withPrompts(strings.Join(lines, "\n"), u.Prompts) + "\n```\n"
 }
 
@@ -63,20 +85,40 @@ func withPrompts(text string, p *usage.Prompts) string {
 	if i.After != "" {
 		prompt += " + " + pythonValue(i.After)
 	}
+	if line := variablesPlaceholder.FindString(text); line != "" && json.Valid([]byte(p.Variables)) {
+		text = strings.Replace(text, line, variablesLine(p.Variables), 1)
+	}
 	return strings.NewReplacer(systemPlaceholder, "system = "+pythonValue(p.System), promptPlaceholder, "prompt = "+prompt).Replace(text)
 }
 
+func variablesLine(object string) string {
+	return "variables = " + serving.PythonLiteral(object)
+}
+
 func (b Base) loadingLines(kind Kind) []string {
-	class := "AutoModelForCausalLM"
-	if kind == Adapter && b.Layout.Multimodal {
+	class, preprocessor := "AutoModelForCausalLM", "AutoTokenizer"
+	opening := []string{"", `path = "MODEL"`, "tokenizer = AutoTokenizer.from_pretrained(path)"}
+	if b.ImageTokens > 0 || kind == Adapter && b.Layout.Multimodal {
 		class = "AutoModelForImageTextToText"
 	}
-	lines := []string{"from transformers import " + class + ", AutoTokenizer", "", `path = "MODEL"`, "tokenizer = AutoTokenizer.from_pretrained(path)"}
-	if kind != Adapter {
-		return append(lines, "model = "+class+`.from_pretrained(path, dtype="float32")`)
+	if b.ImageTokens > 0 {
+		preprocessor = "AutoProcessor"
+		opening = append(opening[:2], "processor = AutoProcessor.from_pretrained(path)", "tokenizer = processor.tokenizer")
 	}
-	lines = append(slices.Insert(lines, 0, "from peft import PeftConfig, PeftModel"), "config = PeftConfig.from_pretrained(path)",
-		"base = "+class+`.from_pretrained(config.base_model_name_or_path, revision=config.revision, dtype="float32")`)
+	imports := "from transformers import " + class + ", " + preprocessor
+	if kind != Adapter {
+		return slices.Concat([]string{imports}, opening, []string{"model = " + class + `.from_pretrained(path, dtype="float32")`})
+	}
+	options := `revision=config.revision, dtype="float32"`
+	if b.QuantizedBase {
+		imports += ", BitsAndBytesConfig"
+		options += ", quantization_config=nf4"
+		opening = append(opening, `unquantized = ["lm_head", "model.visual", "in_proj_a", "in_proj_b"]`,
+			`nf4 = BitsAndBytesConfig(load_in_4bit=True, bnb_4bit_quant_type="nf4", llm_int8_skip_modules=unquantized)`)
+	}
+	lines := slices.Concat([]string{"from peft import PeftConfig, PeftModel", imports}, opening, []string{
+		"config = PeftConfig.from_pretrained(path)", "base = " + class + ".from_pretrained(config.base_model_name_or_path, " + options + ")",
+	})
 	if b.ResizedVocab > 0 {
 		lines = append(lines, fmt.Sprintf("base.resize_token_embeddings(%d)", b.ResizedVocab))
 	}
@@ -85,13 +127,24 @@ func (b Base) loadingLines(kind Kind) []string {
 
 // chatLines set the inputs of the model to a chat whose user message is in the variable prompt.
 func (b Base) chatLines(prompt string) (lines []string) {
+	preprocessor, options := "tokenizer", `add_generation_prompt=True, return_dict=True, return_tensors="pt"`
+	if b.ImageTokens > 0 {
+		lines = append(lines, `content = [{"type": "image", "path": "IMAGE"}, {"type": "text", "text": `+prompt+"}]")
+		preprocessor, options, prompt = "processor", "tokenize=True, "+options, "content"
+	}
 	messages := `{"role": "user", "content": ` + prompt + "}"
 	if b.Usage.HasSystem {
 		lines, messages = append(lines, systemPlaceholder), `{"role": "system", "content": system}, `+messages
 	}
-	thinking := map[chat.Thinking]string{chat.ThinkingOn: ", enable_thinking=True", chat.ThinkingOff: ", enable_thinking=False"}
-	return append(lines, "messages = ["+messages+"]", `inputs = tokenizer.apply_chat_template(messages, add_generation_prompt=True, `+
-		`return_dict=True, return_tensors="pt"`+thinking[b.Usage.Thinking]+")")
+	options += map[chat.Thinking]string{chat.ThinkingOn: ", enable_thinking=True", chat.ThinkingOff: ", enable_thinking=False"}[b.Usage.Thinking]
+	if variables := usage.PublicVariables(b.Usage.Variables); variables != "" { // the record may have been edited
+		line := variablesLine(variables)
+		if strings.Contains(variables, strconv.Quote(usage.HiddenText)) {
+			line += variablesComment
+		}
+		lines, options = append(lines, line), options+", **variables"
+	}
+	return append(lines, "messages = ["+messages+"]", "inputs = "+preprocessor+".apply_chat_template(messages, "+options+")")
 }
 
 // pythonValue returns a Python literal, on one line, of a string or a list of strings.

@@ -56,6 +56,7 @@ type Base struct {
 	ResizedVocab int
 	// QuantizedBase says that the adapter was trained on a base with quantized weights.
 	QuantizedBase bool
+	HasExperts    bool // the model is a mixture of experts
 	// Usage is the export's record of its rows, or nil.
 	Usage *usage.Record
 }
@@ -195,6 +196,7 @@ func ReadTraining(dir string) (t Training, ok bool) {
 	}
 	t.objective = card.first("tags", objective)
 	t.datasets = slices.DeleteFunc(card.fields["datasets"], func(id string) bool { return !hubID.MatchString(id) })
+	t.plainText = strings.Contains(card.body, usageHeading) && !strings.Contains(card.body, servingHeading)
 	body := strings.Replace(card.body, usageHeading, "", 1) // the first section, which depends on the kind of the export
 	if i := strings.Index(body, "\n## "); i >= 0 {
 		t.sections = earlierAdapterFlags.ReplaceAllString(body[i:], "")

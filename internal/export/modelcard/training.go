@@ -42,6 +42,7 @@ var shownSettings = []string{
 type Training struct {
 	objective string
 	datasets  []string // on the Hub
+	plainText bool     // the rows were text to continue
 	sections  string   // Markdown; the results come last
 }
 
@@ -52,9 +53,11 @@ func Describe(settings map[string]string, r *record.Run) (t Training) {
 		t.objective = settings["train.objective"]
 	}
 	earlier := t.describeEarlier(r.EarlierStages)
-	data := t.describeData(settings, r)
+	data, serving := t.describeData(settings, r), servingSection(settings, r)
+	examples, _ := r.Figures.Examples.Get()
+	t.plainText = serving == "" && examples == 0 && settings["data.path"] != "[random]"
 	t.sections = earlier + "\n## Data\n\n" + data + "\n## Settings\n\n" + settingsTable(settings, r) + trainedParts(r.Model) +
-		servingSection(settings, r) + "\n## Results\n\n" + t.results(r)
+		serving + "\n## Results\n\n" + t.results(r)
 	return t
 }
 

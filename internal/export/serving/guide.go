@@ -236,7 +236,9 @@ func (m Model) writeCheck(p *page) {
 		p.paragraph("Rewards cannot be checked on a server, so add a column `answer` with the expected reply to some rows.")
 	}
 	p.paragraph("`TEST_FILE` has prompts with their answers. The second command compares the server's replies with those of the first, and names the cause of a difference.\n" +
-		"It reads no weights. For a large model, run the first as `gofsdp deploy eval`.")
+		"It reads no weights. For a large model, run the first as `gofsdp deploy eval`.\n" +
+		"Without a test file, `--held-out` in place of `TEST_FILE --task` scores the run's held-out rows. If the config's paths are relative, " +
+		"run that where training was started.")
 	p.code("sh", eval+" --replies replies.jsonl", command(eval+" --against replies.jsonl", "--server "+serverURL+" --server-model tuned"))
 }
 

@@ -160,6 +160,9 @@ func pythonMessage(message gjson.Result) string {
 	return text + "}"
 }
 
+// PythonLiteral converts valid JSON to one line of Python.
+func PythonLiteral(value string) string { return pythonLiteral(gjson.Parse(value)) }
+
 // pythonLiteral converts valid JSON, and keeps the order of its keys. It quotes text as Go does, since Python
 // reads those escapes in the same way.
 func pythonLiteral(v gjson.Result) string {

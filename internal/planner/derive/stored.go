@@ -40,6 +40,7 @@ var lacking = map[string]string{
 	"data.chat_template":                     "",
 	"data.empty_answers":                     "train",
 	"data.holdout_by":                        "row",
+	"data.holdout_hash":                      "full",
 	"data.images.column":                     "",
 	"data.images.coordinates":                "",
 	"data.images.link_target":                "",

@@ -21,19 +21,20 @@ const Reason = "as in the model's training"
 const DropoutKey = "train.lora.dropout"
 
 const (
-	chatKey       = "data.template.chat"
-	completionKey = "data.template.completion"
-	chosenKey     = "data.template.chosen"
-	rejectedKey   = "data.template.rejected"
-	eachKey       = "data.template.each"
-	minTokensKey  = "data.images.min_tokens"
-	maxTokensKey  = "data.images.max_tokens"
+	chatKey        = "data.template.chat"
+	completionKey  = "data.template.completion"
+	chosenKey      = "data.template.chosen"
+	rejectedKey    = "data.template.rejected"
+	eachKey        = "data.template.each"
+	holdoutHashKey = "data.holdout_hash"
+	minTokensKey   = "data.images.min_tokens"
+	maxTokensKey   = "data.images.max_tokens"
 )
 
 // stageKeys are the keys that a later stage can inherit. The thinking mode, stop tokens and
 // hidden tokens need none, because each export passes them on in its own files.
 var stageKeys = []string{
-	SystemKey, InstructionKey, PromptKey, completionKey, chosenKey, rejectedKey, eachKey, chatKey, DropoutKey,
+	SystemKey, InstructionKey, PromptKey, completionKey, chosenKey, rejectedKey, eachKey, chatKey, DropoutKey, holdoutHashKey,
 	maxTokensKey, minTokensKey, "data.videos.fps", "data.videos.max_frames", "data.videos.frame_tokens",
 }
 
@@ -62,6 +63,9 @@ func (m Model) Inherit(ctx context.Context, cfg config.Config, open []string) (s
 	if p := m.dropout(cfg); p > 0 && cfg.Train.Objective == "sft" {
 		s.Values[DropoutKey] = fmt.Sprint(p)
 	}
+	if m.splitByWording() { // with another hash, the stage would hold out rows that the model was trained on
+		s.Values[holdoutHashKey] = data.HoldoutHashFull
+	}
 	isPromptKey := func(key string) bool {
 		return key == SystemKey || key == InstructionKey || key == PromptKey || key == chatKey
 	}
@@ -72,6 +76,16 @@ func (m Model) Inherit(ctx context.Context, cfg config.Config, open []string) (s
 	}
 	maps.DeleteFunc(s.Values, func(key, _ string) bool { return !slices.Contains(open, key) })
 	return s, nil
+}
+
+// splitByWording reports whether the fixed text of its prompts decided which rows the model's run held out.
+func (m Model) splitByWording() bool {
+	if m.Run == nil {
+		return false
+	}
+	s := m.Run.Data
+	return s.HoldoutHash == data.HoldoutHashFull && s.Holdout > 0 && len(s.Validation) == 0 &&
+		(m.System != "" || !m.Instruction.IsZero() || HasOwnWording(s.Template))
 }
 
 func (m Model) mediaLimits(own data.Settings, open []string) map[string]string {

@@ -2,6 +2,7 @@ package trained
 
 import (
 	"maps"
+	"os"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -35,6 +36,30 @@ func TestTextLeadsMediaFollowsTheRequest(t *testing.T) {
 		request := `{"messages": [{"role": "system", "content": "Be brief."}, {"role": "user", "content": ` + content + `}]}`
 		if got := textLeadsMedia(request, "Sort:\n\n"); got != want {
 			t.Errorf("%s: got %t", content, got)
+		}
+	}
+}
+
+func TestRunWithoutHoldoutHashKeepsItsSplit(t *testing.T) {
+	for settings, want := range map[string]struct{ run, inherited string }{
+		"system: Be brief.":                      {"full", "full"},
+		"seed: 1":                                {"full", ""},
+		"system: Be brief., holdout_hash: input": {"input", ""},
+	} {
+		dir := t.TempDir() + "/"
+		for name, content := range map[string]string{"config.yaml": "data: {path: [rows.jsonl], " + settings + "}", "run.json": "{}"} {
+			if err := os.WriteFile(dir+name, []byte(content), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		var m Model
+		m.readRunIn(t.Context(), dir, "model", 1)
+		if m.Run == nil {
+			t.Fatal(m.ConfigErr)
+		}
+		stage, err := m.Inherit(t.Context(), *m.Run, []string{holdoutHashKey})
+		if err != nil || m.Run.Data.HoldoutHash != want.run || stage.Values[holdoutHashKey] != want.inherited {
+			t.Errorf("%s: the run has %q, and a stage inherits %v (%v); want %v", settings, m.Run.Data.HoldoutHash, stage.Values, err, want)
 		}
 	}
 }

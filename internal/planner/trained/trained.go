@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
@@ -74,10 +75,11 @@ func ReadPrompts(ctx context.Context, path string) (*usage.Prompts, error) {
 	}
 	if m.Run == nil && m.Prompts == nil {
 		return nil, cmp.Or(m.ConfigErr, fmt.Errorf("%q is not in a run directory, which has the prompts; name the run", path))
-	} else if m.Lacks(SystemKey) || m.Lacks(InstructionKey) {
+	} else if m.Lacks(SystemKey) || m.Lacks(InstructionKey) || strings.Contains(m.Data.Serving.Variables, redact.Mark) {
 		return nil, fmt.Errorf("a prompt in %q has %s in place of a credential, so it must not be shared", m.ConfigFile, redact.Mark)
 	}
-	return &usage.Prompts{System: m.System, Instruction: m.Instruction.String()}, nil
+	variables := cmp.Or(m.Data.Serving.Variables, cmp.Or(m.Prompts, new(usage.Prompts)).Variables)
+	return &usage.Prompts{System: m.System, Instruction: m.Instruction.String(), Variables: variables}, nil
 }
 
 // Stages returns m and the local models that it was trained from, latest first, as far as they are in their run directories.
@@ -125,7 +127,8 @@ func (m *Model) readRunIn(ctx context.Context, dir, base string, stages int) {
 	}
 	var cfg config.Config
 	b := config.Bind(&cfg)
-	b.Set("data.chat_rendering=whole") // what a release without that key did
+	b.Set("data.chat_rendering=whole") // what the releases without these keys did
+	b.Set(holdoutHashKey + "=" + data.HoldoutHashFull)
 	b.Load(file, text)
 	if b.Check() != nil {
 		m.ConfigErr = fmt.Errorf("%q is not a valid config, so its settings are not used; gofsdp plan shows its mistakes", file)

@@ -120,7 +120,7 @@ func (c *EvalFlags) job(a Console) inferenceJob {
 
 // checkHeldOut rejects what would change the rows of --held-out, or how they are answered.
 func (c *Eval) checkHeldOut(k *kong.Context) error {
-	flag := givenFlag(k, "drift", "server", "format", "chat", "sequence-length", "tool", "environment", "episode", "reward")
+	flag := givenFlag(k, "drift", "format", "chat", "sequence-length", "tool", "environment", "episode", "reward")
 	switch {
 	case !c.HeldOut:
 		return nil

@@ -19,7 +19,7 @@ import (
 
 // serverFlags make eval score a deployment instead of loading the model.
 type serverFlags struct {
-	Server        *string       `placeholder:"URL" help:"With --task: score the replies of this OpenAI-compatible server, such as http://127.0.0.1:8000/v1. The model's weights are not read. An API key comes from GOFSDP_SERVER_KEY."`
+	Server        *string       `placeholder:"URL" help:"With --task or --held-out: score the replies of this OpenAI-compatible server, such as http://127.0.0.1:8000/v1. The model's weights are not read. An API key comes from GOFSDP_SERVER_KEY."`
 	ServerModel   string        `placeholder:"NAME" help:"The model's name on the server; needed if it lists several."`
 	ServerTimeout time.Duration `default:"5m" help:"Timeout of one request."`
 	Against       string        `placeholder:"FILE" help:"Compare the server's replies, row by row, with those that --replies saved in this file."`
