@@ -244,7 +244,7 @@ func (p *pass) openImage(d *document, s imageref.Source) (id string, err error) 
 		}
 		fallthrough
 	default:
-		image.imageFile, err = p.images.open(content, "")
+		image.imageFile, err = p.images.openEmbedded(content)
 	}
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", image.name, err)

@@ -201,10 +201,16 @@ func (f *imageFile) read() ([]byte, error) {
 // verify decodes the image, once.
 func (f *imageFile) verify() error {
 	f.verified.Do(func() {
-		var content []byte
 		if f.Video != nil {
 			f.damage = f.Video.verifyFrames()
-		} else if content, f.damage = f.read(); f.damage == nil {
+			return
+		}
+		// Only damage must be shown to be that of the hashed content. Patches notices any other change.
+		if content, err := pixels.ReadFile(f.Path); err == nil && pixels.Verify(content) == nil {
+			return
+		}
+		var content []byte
+		if content, f.damage = f.read(); f.damage == nil {
 			f.damage = pixels.Verify(content)
 		}
 	})
@@ -244,28 +250,36 @@ func (t *ImageTable) openFile(path string) (*imageFile, error) {
 	if f != nil {
 		return f, nil
 	}
-	content, err := pixels.ReadFile(path)
+	if _, err := t.processor(); err != nil {
+		return nil, err
+	}
+	digest, err := digestImageFile(path)
 	if err != nil {
 		return nil, err
 	}
-	return t.open(content, path)
+	return t.add(digest, path, nil)
 }
 
-// open returns the entry of an image. If path is empty, it copies the image to the cache.
-func (t *ImageTable) open(content []byte, path string) (*imageFile, error) {
-	p, err := t.processor()
+// openEmbedded returns the entry of an image that a row holds, and copies the image to the cache.
+func (t *ImageTable) openEmbedded(content []byte) (*imageFile, error) {
+	if _, err := t.processor(); err != nil {
+		return nil, err
+	}
+	digest, err := digestImage(content)
 	if err != nil {
 		return nil, err
 	}
-	hash := sha256.Sum256(content)
+	return t.add(digest, "", content)
+}
+
+// add returns the entry of an image, which has either a path or a content.
+func (t *ImageTable) add(digest imageDigest, path string, content []byte) (f *imageFile, err error) {
+	p, _ := t.processor() // the caller has checked it
+	hash := digest.hash
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	f := t.byHash[hash]
-	if f == nil {
-		f = &imageFile{Image: Image{Path: path, Hash: hash}}
-		if f.Width, f.Height, err = pixels.Size(content); err != nil {
-			return nil, err
-		}
+	if f = t.byHash[hash]; f == nil {
+		f = &imageFile{Image: Image{Path: path, Hash: hash, Width: digest.width, Height: digest.height}}
 		if f.Rows, f.Columns, err = p.Grid(f.Width, f.Height); err != nil {
 			return nil, err
 		}

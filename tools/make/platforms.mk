@@ -23,7 +23,7 @@ test-arm64: need-go ## Test the NEON kernels under emulation (needs aarch64-linu
 	@hash aarch64-linux-gnu-gcc qemu-aarch64 || \
 		{ echo "on Debian or Ubuntu: apt-get install gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user" >&2; exit 1; }
 	GOFSDP_MEDIUM=$(FULL) GOFSDP_EMULATED=1 GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -skip '^Test(PoolStress|Bind|Measured|NonTemporal$(if $(FULL),,|GEMMWorkStealing|ALaunchAllocates))' \
-		-exec 'qemu-aarch64 -cpu cortex-a72 -L /usr/aarch64-linux-gnu' $(ARGS) ./cpu
+		-exec 'qemu-aarch64 -cpu cortex-a72 -L /usr/aarch64-linux-gnu' $(ARGS) ./cpu ./internal/kernel/simd
 	GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -run Int8 -exec 'qemu-aarch64 -cpu neoverse-n1 -L /usr/aarch64-linux-gnu' ./cpu
 
 .PHONY: test-nocgo

@@ -101,29 +101,33 @@ func readDequantized(base ReadFunc, param string, size, first int, dst []float32
 // addUpdate adds Scale·BA to dst, the elements of a module's matrix from first on. The
 // matrices of experts follow each other.
 func addUpdate(dst []float32, first int, m model.AdapterModule, a, b []float32) {
-	var sums [1024]float32
 	for len(dst) > 0 {
 		row, column := first/m.In, first%m.In
-		factors, rows := b[row*m.Rank:][:m.Rank], a[row/m.Out*m.Rank*m.In+column:]
-		sum := sums[:min(len(sums), len(dst), m.In-column)]
-		if simd.Available {
-			simd.AddCombination(dst[:len(sum)], float32(m.Scale), factors, rows, m.In)
-		} else {
-			combineRows(sum, factors, rows, m.In)
-			for i, v := range sum {
-				dst[i] += float32(m.Scale) * v
-			}
+		rows, columns := 1, min(len(dst), m.In-column)
+		if columns == m.In {
+			rows = min(len(dst)/m.In, m.Out-row%m.Out)
 		}
-		first, dst = first+len(sum), dst[len(sum):]
+		add := addProduct
+		if simd.Available {
+			add = simd.AddProduct
+		}
+		add(dst, rows, columns, m.In, float32(m.Scale), b[row*m.Rank:], a[row/m.Out*m.Rank*m.In+column:], m.Rank)
+		first, dst = first+rows*columns, dst[rows*columns:]
 	}
 }
 
-// combineRows sets sum to the rows of a, which are stride apart, weighted by factors.
-func combineRows(sum, factors, a []float32, stride int) {
-	clear(sum)
-	for k, factor := range factors {
-		for i, v := range a[k*stride:][:len(sum)] {
-			sum[i] += factor * v
+// addProduct is simd.AddProduct for a build without cgo.
+func addProduct(dst []float32, rows, columns, stride int, scale float32, b, a []float32, rank int) {
+	sums := make([]float32, columns)
+	for y := range rows {
+		clear(sums)
+		for k, factor := range b[y*rank:][:rank] {
+			for x, v := range a[k*stride:][:columns] {
+				sums[x] += factor * v
+			}
+		}
+		for x, sum := range sums {
+			dst[y*stride+x] += scale * sum
 		}
 	}
 }

@@ -213,31 +213,45 @@ INLINE void combine_bytes(uint8_t *restrict dst, const uint8_t *src, size_t n, c
 DISPATCH(combine_bytes, (uint8_t * dst, const uint8_t *src, size_t n, const int32_t *weights, size_t count, int bits),
          (dst, src, n, weights, count, bits))
 
-INLINE void add_combination(float *restrict dst, size_t n, float scale, const float *factors, size_t count, const float *rows,
-                            size_t stride) {
-  size_t at = 0;
-  for (; at + 64 <= n; at += 64) {
-    f32x8 sums[8] = {{0}}, v;
-    for (size_t k = 0; k < count; k++) {
-      for (int i = 0; i < 8; i++) {
-        memcpy(&v, rows + k * stride + at + 8 * i, sizeof v);
-        sums[i] += factors[k] * v;
-      }
-    }
-    for (int i = 0; i < 8; i++) {
-      memcpy(&v, dst + at + 8 * i, sizeof v);
-      v += scale * sums[i];
-      memcpy(dst + at + 8 * i, &v, sizeof v);
+// add_tile adds to 16 columns of height rows. Each load of a then serves all rows.
+INLINE void add_tile(float *restrict dst, size_t stride, int height, float scale, const float *b, const float *a, size_t rank) {
+  f32x8 sums[4][2] = {{{0}}}, left, right;
+  for (size_t k = 0; k < rank; k++) {
+    memcpy(&left, a + k * stride, sizeof left);
+    memcpy(&right, a + k * stride + 8, sizeof right);
+    for (int y = 0; y < height; y++) {
+      sums[y][0] += b[y * rank + k] * left;
+      sums[y][1] += b[y * rank + k] * right;
     }
   }
-  for (; at < n; at++) {
-    float sum = 0;
-    for (size_t k = 0; k < count; k++) sum += factors[k] * rows[k * stride + at];
-    dst[at] += scale * sum;
+  for (int y = 0; y < height; y++) {
+    for (int half = 0; half < 2; half++) {
+      f32x8 v;
+      memcpy(&v, dst + y * stride + 8 * half, sizeof v);
+      v += scale * sums[y][half];
+      memcpy(dst + y * stride + 8 * half, &v, sizeof v);
+    }
   }
 }
-DISPATCH(add_combination, (float *dst, size_t n, float scale, const float *factors, size_t count, const float *rows, size_t stride),
-         (dst, n, scale, factors, count, rows, stride))
+
+INLINE void add_product(float *restrict dst, size_t rows, size_t columns, size_t stride, float scale, const float *b, const float *a,
+                        size_t rank) {
+  size_t x = 0;
+  for (; x + 16 <= columns; x += 16) {
+    size_t y = 0;
+    for (; y + 4 <= rows; y += 4) add_tile(dst + y * stride + x, stride, 4, scale, b + y * rank, a + x, rank);
+    for (; y < rows; y++) add_tile(dst + y * stride + x, stride, 1, scale, b + y * rank, a + x, rank);
+  }
+  for (; x < columns; x++) {
+    for (size_t y = 0; y < rows; y++) {
+      float sum = 0;
+      for (size_t k = 0; k < rank; k++) sum += b[y * rank + k] * a[k * stride + x];
+      dst[y * stride + x] += scale * sum;
+    }
+  }
+}
+DISPATCH(add_product, (float *dst, size_t rows, size_t columns, size_t stride, float scale, const float *b, const float *a, size_t rank),
+         (dst, rows, columns, stride, scale, b, a, rank))
 
 INLINE void round_stochastically(uint8_t *restrict dst, const float *src, size_t n, uint64_t key) {
   for (size_t i = 0; i < n; i++) {

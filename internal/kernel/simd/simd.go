@@ -82,11 +82,11 @@ func CombineBytes(dst, src []byte, weights []int32, bits uint) {
 		first[C.int32_t](weights, count), C.size_t(count), C.int(bits))
 }
 
-// AddCombination adds to dst scale times the sum of the rows, which are stride apart, weighted by factors. It sums in their order.
-func AddCombination(dst []float32, scale float32, factors, rows []float32, stride int) {
-	n, count := len(dst), len(factors)
-	C.simd_add_combination(avx2, first[C.float](dst, n), C.size_t(n), C.float(scale), first[C.float](factors, count), C.size_t(count),
-		first[C.float](rows, (count-1)*stride+n), C.size_t(stride))
+// AddProduct adds scale × b × a to that many rows and columns of dst. b has rank columns, and the rows of dst and of a
+// are stride apart. Each sum is in the order of the rank.
+func AddProduct(dst []float32, rows, columns, stride int, scale float32, b, a []float32, rank int) {
+	C.simd_add_product(avx2, first[C.float](dst, (rows-1)*stride+columns), C.size_t(rows), C.size_t(columns), C.size_t(stride),
+		C.float(scale), first[C.float](b, rows*rank), first[C.float](a, (rank-1)*stride+columns), C.size_t(rank))
 }
 
 // RoundStochastically writes device.StochasticBF16 of each src[i], with device.RandomAt(key, i), to dst.

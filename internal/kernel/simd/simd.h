@@ -10,6 +10,6 @@ void simd_drop_alpha(int avx2, uint8_t *dst, const uint8_t *src, size_t n, uint8
 void simd_resize_rows(int avx2, uint8_t *dst, size_t outputs, const uint8_t *src, size_t inputs, size_t rows, const int32_t *first,
                       const int32_t *count, const int32_t *weights, size_t stride, int bits, int32_t *scratch);
 void simd_combine_bytes(int avx2, uint8_t *dst, const uint8_t *src, size_t n, const int32_t *weights, size_t count, int bits);
-void simd_add_combination(int avx2, float *dst, size_t n, float scale, const float *factors, size_t count, const float *rows,
-                          size_t stride);
+void simd_add_product(int avx2, float *dst, size_t rows, size_t columns, size_t stride, float scale, const float *b, const float *a,
+                      size_t rank);
 void simd_round_stochastically(int avx2, uint8_t *dst, const float *src, size_t n, uint64_t key);

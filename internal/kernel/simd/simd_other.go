@@ -25,8 +25,8 @@ func ResizeRows(_, _ []byte, _ int, _ *Filter, _ []int32) { panic(unavailable) }
 // CombineBytes needs Available.
 func CombineBytes(_, _ []byte, _ []int32, _ uint) { panic(unavailable) }
 
-// AddCombination needs Available.
-func AddCombination(_ []float32, _ float32, _, _ []float32, _ int) { panic(unavailable) }
+// AddProduct needs Available.
+func AddProduct(_ []float32, _, _, _ int, _ float32, _, _ []float32, _ int) { panic(unavailable) }
 
 // RoundStochastically needs Available.
 func RoundStochastically([]byte, []float32, uint64) { panic(unavailable) }

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
@@ -24,7 +25,7 @@ func atEachLevel(t *testing.T, test func(r *rand.Rand)) {
 	test(r)
 }
 
-func TestAddCombinationSumsInOrder(t *testing.T) {
+func TestAddProductSumsInOrder(t *testing.T) {
 	atEachLevel(t, func(r *rand.Rand) {
 		random := func(n int) (values []float32) {
 			for range n {
@@ -33,19 +34,22 @@ func TestAddCombinationSumsInOrder(t *testing.T) {
 			return values
 		}
 		for range 50 {
-			n, count, scale := 1+r.IntN(200), 1+r.IntN(20), r.Float32()
-			stride := n + r.IntN(9)
-			want, factors, rows := random(n), random(count), random((count-1)*stride+n)
-			got := append([]float32{}, want...)
-			AddCombination(got, scale, factors, rows, stride)
-			for i := range want {
-				var sum float32
-				for k, factor := range factors {
-					sum += factor * rows[k*stride+i]
+			rows, columns, rank, scale := 1+r.IntN(11), 1+r.IntN(100), 1+r.IntN(20), r.Float32()
+			stride := columns + r.IntN(9)
+			want, b, a := random((rows-1)*stride+columns), random(rows*rank), random((rank-1)*stride+columns)
+			got := slices.Clone(want)
+			AddProduct(got, rows, columns, stride, scale, b, a, rank)
+			for y := range rows {
+				for x := range columns {
+					var sum float32
+					for k := range rank {
+						sum += b[y*rank+k] * a[k*stride+x]
+					}
+					want[y*stride+x] += scale * sum
 				}
-				if want[i] += scale * sum; got[i] != want[i] {
-					t.Fatalf("element %d of %d with %d factors is %v, want %v", i, n, count, got[i], want[i])
-				}
+			}
+			if !slices.Equal(got, want) {
+				t.Fatalf("%d rows of %d columns at rank %d: got %v, want %v", rows, columns, rank, got, want)
 			}
 		}
 	})
