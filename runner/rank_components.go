@@ -74,13 +74,17 @@ func (r *preparedRank) components() []component {
 			save:    func(s *savedState) { s.Drift = r.run.DriftReplies() },
 			restore: func(m *checkpoint.Manifest, _ tensorReader, to *train.Resume) { to.Drift = m.Drift },
 		},
+		{ // sample replies after training; they follow the task, which generates them in its batch
+			phase: progress.Samples, after: r.sampleAfter,
+			save: func(*savedState) {}, restore: func(*checkpoint.Manifest, tensorReader, *train.Resume) {},
+		},
 		{ // task accuracy
 			phase: progress.Evaluation, before: r.evaluateTaskBefore, after: r.evaluateTask,
 			save:    func(s *savedState) { s.TaskBefore = r.run.TaskBefore() },
 			restore: func(m *checkpoint.Manifest, _ tensorReader, to *train.Resume) { to.TaskBefore = m.TaskBefore },
 		},
-		{ // sample replies
-			phase: progress.Samples, before: r.sampleBefore, after: r.sampleAfter,
+		{ // sample replies before training
+			phase: progress.Samples, before: r.sampleBefore,
 			save:    func(s *savedState) { s.BaseReplies = r.run.BaseReplies() },
 			restore: func(m *checkpoint.Manifest, _ tensorReader, to *train.Resume) { to.BaseReplies = m.BaseReplies },
 		},
@@ -135,20 +139,25 @@ func (r *preparedRank) computeReference(ctx context.Context, _ float64) error {
 }
 
 func (r *preparedRank) evaluateTaskBefore(ctx context.Context, peakFLOPS float64) error {
+	if !r.cfg.Train.Task.Enabled() {
+		return nil
+	}
+	seconds, profile := r.predictTraining(peakFLOPS)
 	if r.cfg.Train.Task.HeldOut {
-		seconds, profile := r.predictTraining(peakFLOPS)
 		err := r.run.LimitTask(ctx, seconds, predict.NewGeneration(r.run.Plan, profile, r.start.LocalRanks).Seconds, r.printLine)
 		if err != nil {
 			return err
 		}
 	}
+	r.run.LimitSamples(seconds)
 	if err := r.run.EvaluateTaskBefore(ctx, r.printLine); err != nil {
 		return err
 	}
 	return r.sendTaskReplies(false)
 }
 
-func (r *preparedRank) evaluateTask(ctx context.Context, _ train.Summary) (err error) {
+func (r *preparedRank) evaluateTask(ctx context.Context, sum train.Summary) (err error) {
+	r.run.LimitSamples(sum.Seconds)
 	if r.rec.Task, err = r.run.EvaluateTask(ctx, r.printLine); r.rec.Task != nil {
 		err = cmp.Or(r.sendTaskReplies(true), r.env.Barrier()) // a missed threshold must not abort a peer's last collective
 	} else if errors.Is(err, imagefeed.ErrUnreadable) && r.cfg.Train.Task.MinAccuracy > 0 { // it is then more than a diagnostic

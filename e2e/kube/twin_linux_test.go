@@ -28,7 +28,7 @@ func (s *suite) twinOf27B(t *testing.T, cluster string) {
 		gofsdp deploy run twin.yaml --ranks 8 --nodes 2 --strategy pipeline --set train.micro_batch=1 \
 			--set train.recompute=selective --set train.head_rows=800 \
 			--set scaling.device=cpu --set scaling.threads=1 --ray-cluster `+cluster).wait(t, 0)
-	expect(t, log, `8 ranks as 1x8 \(pipeline\)`, `task accuracy: \d`, `samples: answering`, `(?m)^adapter: +runs/twin-\S+/adapter$`)
+	expect(t, log, `8 ranks as 1x8 \(pipeline\)`, `task accuracy: \d`, `(?m)^adapter: +runs/twin-\S+/adapter$`)
 	s.run(t, home+"test -s runs/*/report.html")
 
 	drift := regexp.MustCompile(`drift: \S+ nats per token`)

@@ -241,7 +241,7 @@ func (m Model) prepareTask(
 		log = orDiscard(log)
 		log("task: %v", t)
 		t.SelfCheck().Warn(log)
-		outcome, err := t.Evaluate(ctx, loaded.Engine, true, log)
+		outcome, err := t.Evaluate(ctx, loaded.Engine, nil, true, log)
 		if err != nil {
 			return err
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/eval/samplelimit"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
@@ -73,6 +74,7 @@ type sampleSet struct {
 	grader  *grpo.Grader // nil: replies get no reward
 	heldOut []heldOutPrompt
 	timers  sampleTimers
+	offered task.Samples // see offerToTask
 }
 
 // checkPrompts finds the samples' prompts that could not be continued.
@@ -241,10 +243,15 @@ func (s *sampleSet) answer(
 	if len(s.heldOut) == 0 {
 		return nil
 	}
-	log("samples: answering %s %s", Number(len(s.heldOut), "held-out prompt"), when)
+	if s.offered.Timer != timer { // the task has not run in this round
+		s.offered.Replies = nil
+	}
+	if s.offered.Replies == nil {
+		log("samples: answering %s %s", Number(len(s.heldOut), "held-out prompt"), when)
+	}
 	g, generate := decode.NewTextGenerator(e, s.data.Tokenizer, s.data.StopTokens(), decode.Sampler{}), s.generateReplies
 	timer.Attach(&g.Generator)
-	if s.grader != nil && s.grader.HasTools() {
+	if s.hasTools() {
 		generate = s.generateEpisodes
 	}
 	replies, rewards, err := generate(ctx, g.Generator, step)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
@@ -17,15 +18,33 @@ func (p heldOutPrompt) isWhole(r decode.Reply) bool {
 	return r.Finish == decode.Stop || r.Finish == decode.Length && atLength == decode.Length
 }
 
-// generateReplies returns a reply to each held-out prompt, and with GRPO the rewards of the whole ones, by index.
-// It is collective, and all ranks get all results.
-func (s *sampleSet) generateReplies(ctx context.Context, g decode.Generator, step int) ([]decode.Reply, map[int]float64, error) {
+func (s *sampleSet) hasTools() bool { return s.grader != nil && s.grader.HasTools() }
+
+func (s *sampleSet) requests() []decode.Request {
 	requests := make([]decode.Request, len(s.heldOut))
 	for i, p := range s.heldOut {
 		limit, _ := p.tokenLimit()
 		requests[i] = decode.Request{Prompt: p.ids, MaxTokens: limit}
 	}
-	replies, err := g.RunSharded(ctx, requests)
+	return requests
+}
+
+// offerToTask returns the prompts of the round with that timer for the task to answer in its batch, or nil.
+func (s *sampleSet) offerToTask(timer *decode.Timer) *task.Samples {
+	if len(s.heldOut) == 0 || s.hasTools() {
+		return nil
+	}
+	s.offered = task.Samples{Requests: s.requests(), Timer: timer}
+	return &s.offered
+}
+
+// generateReplies returns a reply to each held-out prompt, and with GRPO the rewards of the whole ones, by index.
+// It is collective, and all ranks get all results.
+func (s *sampleSet) generateReplies(ctx context.Context, g decode.Generator, step int) (_ []decode.Reply, _ map[int]float64, err error) {
+	replies := s.offered.Replies
+	if replies == nil {
+		replies, err = g.RunSharded(ctx, s.requests())
+	}
 	var whole []episode.Episode
 	var indexes []int // of whole in s.heldOut
 	for i, p := range s.heldOut {

@@ -58,10 +58,12 @@ func (w Work) loadTask(
 // settings ask for it. It is collective, and is called before Train. log
 // receives lines for the user; it may be nil. A resumed run reports the saved result.
 func (r *Run) EvaluateTaskBefore(ctx context.Context, log func(string, ...any)) error {
-	return r.task.evaluateBefore(ctx, r.Engine, r.Resume, orDiscard(log))
+	return r.task.evaluateBefore(ctx, r.Engine, r.Resume, r.samples.offerToTask(&r.samples.timers.base), orDiscard(log))
 }
 
-func (t *taskEvaluation) evaluateBefore(ctx context.Context, e *fsdp.Engine, from *Resume, log func(string, ...any)) (err error) {
+func (t *taskEvaluation) evaluateBefore(
+	ctx context.Context, e *fsdp.Engine, from *Resume, samples *task.Samples, log func(string, ...any),
+) (err error) {
 	if t.rows == nil || !t.Before {
 		return nil
 	}
@@ -71,7 +73,7 @@ func (t *taskEvaluation) evaluateBefore(ctx context.Context, e *fsdp.Engine, fro
 			return nil
 		}
 	} else {
-		if t.before, err = t.rows.Evaluate(ctx, e, false, log); err != nil {
+		if t.before, err = t.rows.Evaluate(ctx, e, samples, false, log); err != nil {
 			return err
 		}
 		t.latest = t.before
@@ -93,17 +95,17 @@ func (r *Run) TaskBefore() []byte {
 // with that of EvaluateTaskBefore. It is collective, and every rank gets the same
 // result: nil if the run has no task. The result's Err applies the threshold.
 func (r *Run) EvaluateTask(ctx context.Context, log func(string, ...any)) (*record.Task, error) {
-	return r.task.evaluateAfter(ctx, r.Engine, r.images, orDiscard(log))
+	return r.task.evaluateAfter(ctx, r.Engine, r.images, r.samples.offerToTask(&r.samples.timers.tuned), orDiscard(log))
 }
 
 func (t *taskEvaluation) evaluateAfter(
-	ctx context.Context, e *fsdp.Engine, images *imagefeed.Source, log func(string, ...any),
+	ctx context.Context, e *fsdp.Engine, images *imagefeed.Source, samples *task.Samples, log func(string, ...any),
 ) (*record.Task, error) {
 	if t.rows == nil {
 		return nil, nil
 	}
 	after, err := imagefeed.Guard(images, e, func() (*task.Outcome, error) {
-		return t.rows.Evaluate(ctx, e, !t.Automatic(), log) // advice generates more than the time limit counts
+		return t.rows.Evaluate(ctx, e, samples, !t.Automatic(), log) // advice generates more than the time limit counts
 	})
 	if err != nil {
 		return nil, err

@@ -65,7 +65,7 @@ func (t *Task) advise(ctx context.Context, g *group, replies []reply, wrong []in
 	whole := replyFormat{maxTokens: t.format.maxTokens}
 	var fallback []string // two settings, if one does not do
 	if thinking, differs := t.withoutEmptyThinkBlocks(sample); differs {
-		replies = t.generate(ctx, g, thinking, whole)
+		replies = t.generate(ctx, g, thinking, whole, nil)
 		const text = "%d of %d sampled wrong answers are right if the prompt does not end with the template's empty think block; set %s"
 		if n := t.countRight(t.format, sample, replies); 2*n > len(sample) {
 			return []string{fmt.Sprintf(text, n, len(sample), thinkSetting)}
@@ -74,7 +74,7 @@ func (t *Task) advise(ctx context.Context, g *group, replies []reply, wrong []in
 			fallback = []string{fmt.Sprintf(text+", and %s", n, len(sample), thinkSetting, f.setting())}
 		}
 	}
-	replies = t.generate(ctx, g, sample, whole)
+	replies = t.generate(ctx, g, sample, whole, nil)
 	if f, n := t.findFormat(sample, replies); n > 0 {
 		return []string{fmt.Sprintf("%d of %d sampled wrong replies have the right answer among other text; set %s", n, len(sample), f.setting())}
 	}

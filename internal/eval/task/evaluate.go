@@ -38,8 +38,8 @@ type Outcome struct {
 
 // Evaluate runs the model on all examples. It is collective; if ctx ends on any
 // rank, all return a context error. log receives occasional progress lines. With
-// advise, it looks for a setting that explains most wrong answers, which may generate more.
-func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log func(string, ...any)) (*Outcome, error) {
+// advise, it looks for a setting that explains most wrong answers, which may generate more. samples may be nil.
+func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, samples *Samples, advise bool, log func(string, ...any)) (*Outcome, error) {
 	g := &group{Engine: e, log: log, lastLog: time.Now(), percent: -1}
 	hash := float64(binary.LittleEndian.Uint32(t.Fingerprint()))
 	if g.sum(math.Abs(g.broadcast(0, hash)-hash)) > 0 {
@@ -53,7 +53,7 @@ func (t *Task) Evaluate(ctx context.Context, e *fsdp.Engine, advise bool, log fu
 		}
 		o = t.compare(replies)
 	} else {
-		o = t.compare(t.generate(ctx, g, t.examples, t.format))
+		o = t.compare(t.generate(ctx, g, t.examples, t.format, samples))
 	}
 	var wrong []int
 	for i, correct := range o.correct {

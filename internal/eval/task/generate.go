@@ -8,8 +8,15 @@ import (
 	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
-// generate replies to examples by greedy decoding. It is collective, and all ranks get all replies.
-func (t *Task) generate(ctx context.Context, g *group, examples []example, f replyFormat) []reply {
+// Samples are other prompts that are answered in a task's batch, and so need no forward passes of their own while it lasts.
+type Samples struct {
+	Requests []decode.Request
+	Timer    *decode.Timer  // limits the passes after the task's last reply
+	Replies  []decode.Reply // nil until they are generated, which a multiple-choice task never does
+}
+
+// generate replies to examples by greedy decoding. It is collective, and all ranks get all replies. samples may be nil.
+func (t *Task) generate(ctx context.Context, g *group, examples []example, f replyFormat, samples *Samples) []reply {
 	order := byPrompt(examples)
 	requests := make([]decode.Request, len(examples))
 	replies := make([]reply, len(examples))
@@ -22,17 +29,34 @@ func (t *Task) generate(ctx context.Context, g *group, examples []example, f rep
 		requests[k] = decode.Request{Prompt: examples[i].PromptIDs, MaxTokens: f.maxTokens}
 		trackers[k] = t.newTracker(f, limit, examples[i])
 	}
-	generated, err := decode.Generator{
-		Engine:     g.Engine,
-		IsStop:     t.isStop,
-		SumLogProb: true,
-		OnToken:    func(k int, id int32) bool { return trackers[k].add(t.tok.TokenBytes(id)) },
-		Proceed: func(finished []decode.Reply) (bool, error) {
-			g.logProgress(len(finished), len(requests))
-			return true, nil
-		},
-	}.RunSharded(ctx, requests)
+	generator := decode.Generator{Engine: g.Engine, IsStop: t.isStop, SumLogProb: true}
+	first := 0 // of the task's requests. The samples go before them, so that they start at once
+	if samples != nil {
+		first = len(samples.Requests)
+		requests = slices.Concat(samples.Requests, requests)
+		samples.Timer.Attach(&generator)
+	}
+	ownFinished, samplesProceed := 0, generator.Proceed
+	generator.OnToken = func(k int, id int32) bool { return k >= first && trackers[k-first].add(t.tok.TokenBytes(id)) }
+	generator.OnFinish = func(k int, _ *decode.Reply) {
+		if k >= first {
+			ownFinished++
+		}
+	}
+	generator.Proceed = func([]decode.Reply) (bool, error) {
+		finished := int(g.sum(float64(ownFinished)))
+		g.logProgress(finished, len(examples))
+		if finished == len(examples) && samples != nil {
+			return samplesProceed(nil)
+		}
+		return true, g.err
+	}
+	generated, err := generator.RunSharded(ctx, requests)
 	g.fail(err)
+	if samples != nil && err == nil {
+		samples.Replies = generated[:first]
+	}
+	generated = generated[first:]
 	for _, r := range generated {
 		g.fail(r.Err())
 	}

@@ -48,6 +48,12 @@ func (p Problem) Generation(c predict.Candidate, v Volume) (t GenerationTime) {
 		t.Task *= 2
 	}
 
+	// The samples share the passes of the task's replies, which have this many tokens before and after training.
+	var taskTokens [2]int
+	if v.TaskChoices == 0 && v.Task.Count > 0 {
+		taskTokens = [2]int{v.Task.ReplyTokens, v.Task.ReplyTokens}
+	}
+
 	var prompts float64
 	for _, prompt := range settings.Sample.Prompts {
 		prompts += g.Seconds(1, len(prompt)/bytesPerToken+1, settings.Sample.Tokens)
@@ -64,6 +70,12 @@ func (p Problem) Generation(c predict.Candidate, v Volume) (t GenerationTime) {
 		t.Task = h.Seconds(t.HeldOutRows, ranks, g.Seconds)
 		t.overLimit = t.Task - usual
 		t.LeftOut = h.Seconds(h.Rows, ranks, g.Seconds) - t.Task
+		if rows > 0 {
+			taskTokens = [2]int{h.Reply, h.TunedReply}
+		}
+	}
+	if !settings.Task.Before {
+		taskTokens[0] = 0
 	}
 	t.Replay = seconds(v.Replay)
 	if settings.Drift { // two rounds, and the quoted reply
@@ -71,10 +83,18 @@ func (p Problem) Generation(c predict.Candidate, v Volume) (t GenerationTime) {
 		t.FullDrift = 2*seconds(generalRequests(probes)) + seconds(generalRequests(probes[:1]))
 		t.Drift = min(t.FullDrift, samplelimit.Seconds(training))
 	}
-	round := seconds(v.Samples)
-	t.FullSamples, t.Samples = 2*round+prompts, 2*min(round, limit.Base)+min(prompts, limit.Prompts)
+	sampleSeconds := func(round, replyTokens int) float64 {
+		upTo := func(tokens int) float64 { return seconds(Requests{v.Samples.Count, v.Samples.PromptTokens, tokens}) }
+		if taskTokens[round] == 0 {
+			return upTo(replyTokens)
+		}
+		return max(upTo(replyTokens)-upTo(taskTokens[round]), 0)
+	}
+	base, tuned := sampleSeconds(0, v.Samples.ReplyTokens), sampleSeconds(1, v.Samples.ReplyTokens)
+	t.FullSamples = base + tuned + prompts
+	t.Samples = min(base, limit.Base) + min(tuned, limit.Base) + min(prompts, limit.Prompts)
 	t.ReplyTokens = sort.Search(v.Samples.ReplyTokens, func(n int) bool {
-		return seconds(Requests{v.Samples.Count, v.Samples.PromptTokens, n + 1}) > limit.Base
+		return max(sampleSeconds(0, n+1), sampleSeconds(1, n+1)) > limit.Base
 	})
 	return t
 }
