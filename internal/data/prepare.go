@@ -213,10 +213,6 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 			return nil, err
 		}
 	}
-	json, err := t.MarshalJSON()
-	if err != nil {
-		return nil, err
-	}
 	docs.cacheDir = c.dir
 	docs.missingBytes = t.MissingBytes()
 	if docs.replay, err = readReplayPrompts(ctx, s, t, c.log); err != nil {
@@ -224,9 +220,9 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	}
 	var d *Data
 	if s.promptsOnly() {
-		d, err = c.preparePrompts(ctx, docs, t, sha256.Sum256(json))
+		d, err = c.preparePrompts(ctx, docs, t, t.Hash())
 	} else {
-		d, err = c.prepare(ctx, docs, t, sha256.Sum256(json))
+		d, err = c.prepare(ctx, docs, t, t.Hash())
 	}
 	if err != nil {
 		return nil, err

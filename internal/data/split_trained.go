@@ -2,7 +2,6 @@ package data
 
 import (
 	"context"
-	"crypto/sha256"
 )
 
 // TrainedRows counts the examples of some files whose prompt occurs in the training split of a run.
@@ -42,11 +41,7 @@ func findTrainedPrompts(ctx context.Context, docs *corpus, o Options, evaluated 
 	if err != nil {
 		return err
 	}
-	json, err := o.Tokenizer.MarshalJSON()
-	if err != nil {
-		return err
-	}
-	stored, _, err := c.prompts(ctx, docs, o.Tokenizer, sha256.Sum256(json))
+	stored, _, err := c.prompts(ctx, docs, o.Tokenizer, o.Tokenizer.Hash())
 	if err != nil {
 		return err
 	}

@@ -62,18 +62,35 @@ func (x *Decoder) integers(column string) (list []int32, _ error) {
 		return nil, fmt.Errorf("column %q is %.40q, which is not a list of integers", column, text)
 	}
 	list = make([]int32, 0, strings.Count(text, ",")+1)
-	for item := range strings.FieldsFuncSeq(text[1:len(text)-1], func(r rune) bool { return r == ',' || r <= ' ' }) {
-		n, err := strconv.ParseInt(strings.TrimSuffix(item, ".0"), 10, 32)
-		if err != nil {
+	for rest := text[1 : len(text)-1]; ; {
+		var item string
+		if item, rest = cutItem(rest); item == "" {
+			return list, nil
+		}
+		n, err := strconv.Atoi(strings.TrimSuffix(item, ".0"))
+		if err != nil || n != int(int32(n)) {
 			flag, isFlag := chat.Flag(gjson.Parse(strings.ToLower(item)))
 			if !isFlag || !strings.HasSuffix(column, "mask") && !strings.HasSuffix(column, "masks") || flag != 0 && flag != 1 {
 				return nil, fmt.Errorf("column %q has %.40q at index %d; write a flat list of integers, in full", column, item, len(list))
 			}
-			n = int64(flag)
+			n = int(flag)
 		}
 		list = append(list, int32(n))
 	}
-	return list, nil
+}
+
+// cutItem returns the first item of a list whose separators are commas or white space.
+func cutItem(list string) (item, rest string) {
+	isSeparator := func(i int) bool { return list[i] == ',' || list[i] <= ' ' }
+	start := 0
+	for start < len(list) && isSeparator(start) {
+		start++
+	}
+	end := start
+	for end < len(list) && !isSeparator(end) {
+		end++
+	}
+	return list[start:end], list[end:]
 }
 
 // tokenIDs reads a column of ids.
@@ -111,7 +128,7 @@ func (x *Decoder) decodeTokens(d *Document) error {
 	if err := cmp.Or(err, maskErr, x.checkOneExample(attended, len(ids))); err != nil {
 		return err
 	}
-	var t Tokens
+	t := Tokens{IDs: ids[:0], Trained: trained[:0]}
 	for i, id := range ids {
 		if attended == nil || attended[i] != 0 {
 			t.IDs = append(t.IDs, id)
@@ -120,7 +137,7 @@ func (x *Decoder) decodeTokens(d *Document) error {
 			return fmt.Errorf(`column "labels" trains the padding at index %d; set the label to %d where "attention_mask" is 0`, i, untrainedLabel)
 		}
 	}
-	if t.IDs == nil {
+	if len(t.IDs) == 0 {
 		return errors.New(`column "attention_mask" is 0 for every token`)
 	}
 	if x.trainsPadding(t) {

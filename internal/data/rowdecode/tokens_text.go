@@ -23,10 +23,11 @@ func (x *Decoder) setTokens(d *Document, t Tokens) error {
 		return err
 	}
 	template, _ := x.ChatTemplate() // a base model has none
-	t.Reply = x.findReply(t, template)
-	d.Prompt = string(x.Tokenizer.Decode(nil, t.IDs[:t.Reply.Start]))
+	text := string(x.Tokenizer.Decode(make([]byte, 0, x.textLength(t.IDs)), t.IDs))
+	t.Reply = x.findReply(t, text, template)
+	start := len(text) - x.textLength(t.IDs[t.Reply.Start:])
 	reply := x.withoutStop(t.IDs[t.Reply.Start:t.Reply.End], template)
-	d.Text = string(x.Tokenizer.Decode(nil, reply))
+	d.Prompt, d.Text = text[:start], text[start:][:x.textLength(reply)]
 	t.Stops = len(reply) < t.Reply.End-t.Reply.Start
 	hasSystem := strings.Contains(d.Prompt, x.Options.System)
 	switch {
@@ -45,6 +46,14 @@ func (x *Decoder) setTokens(d *Document, t Tokens) error {
 		d.Chat.Ignored = append(d.Chat.Ignored, "data.instruction, because token ids are used as they are")
 	}
 	return nil
+}
+
+// textLength returns the bytes that ids decode to.
+func (x *Decoder) textLength(ids []int32) (n int) {
+	for _, id := range ids {
+		n += len(x.Tokenizer.TokenBytes(id))
+	}
+	return n
 }
 
 // collapseImages leaves one pad token of each image, as a rendered chat has.
@@ -76,7 +85,7 @@ func (x *Decoder) collapseImages(t *Tokens) error {
 }
 
 // findReply returns the last run of trained tokens. If that has a header of the assistant, the reply starts after the last one.
-func (x *Decoder) findReply(t Tokens, template *chat.Template) chat.Span {
+func (x *Decoder) findReply(t Tokens, text string, template *chat.Template) chat.Span {
 	whole := len(t.IDs)
 	end := whole
 	for end > 0 && !t.Trained[end-1] {
@@ -90,8 +99,7 @@ func (x *Decoder) findReply(t Tokens, template *chat.Template) chat.Span {
 		start--
 	}
 	if template != nil {
-		text := string(x.Tokenizer.Decode(nil, t.IDs[:end]))
-		afterHeader, offset := AssistantTurn(text, template), 0
+		afterHeader, offset := AssistantTurn(text[:len(text)-x.textLength(t.IDs[end:])], template), 0
 		for i := 0; i < end && offset < afterHeader; i++ {
 			offset += len(x.Tokenizer.TokenBytes(t.IDs[i]))
 			start = max(start, i+1)

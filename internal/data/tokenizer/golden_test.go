@@ -31,7 +31,11 @@ func readGolden[T any](t testing.TB, name string) (value T) {
 
 func load(t testing.TB, name string) *Tokenizer {
 	t.Helper()
-	tok, err := Load(filepath.Join("testdata", name+".tokenizer.json"))
+	file, err := os.ReadFile(filepath.Join("testdata", name+".tokenizer.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	tok, err := parseWith(file, name, modelSettings{}) // not Load, whose result is shared: some tests change theirs
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,12 +2,15 @@ package tokenizer
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"unicode/utf8"
 
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
@@ -26,7 +29,24 @@ func Load(path string) (*Tokenizer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("tokenizer: %w", err)
 	}
-	return parseWith(data, path, settings)
+	hash := sha256.Sum256(data)
+	if last := lastLoaded.Load(); last != nil && last.hash == hash && reflect.DeepEqual(last.settings, settings) {
+		return last.tokenizer, nil
+	}
+	t, err := parseWith(data, path, settings)
+	if err == nil {
+		lastLoaded.Store(&loaded{hash, settings, t})
+	}
+	return t, err
+}
+
+// lastLoaded saves parsing a file again. A command opens its model several times, to derive settings and to plan.
+var lastLoaded atomic.Pointer[loaded]
+
+type loaded struct {
+	hash      [sha256.Size]byte
+	settings  modelSettings
+	tokenizer *Tokenizer
 }
 
 // parseWith builds a tokenizer from the content of a tokenizer.json. It rejects every

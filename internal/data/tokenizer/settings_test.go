@@ -1,6 +1,8 @@
 package tokenizer
 
 import (
+	"bytes"
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"slices"
@@ -90,6 +92,41 @@ func TestBOSIsAddedOnceAndSurvivesMarshal(t *testing.T) {
 	for text, want := range map[string][]int32{"": {7, idStart}, "ab": {7, idStart, 256}, "<start>ab": {7, idStart, 256}} {
 		if got := tok.EncodeDocument([]int32{7}, text); !slices.Equal(got, want) {
 			t.Errorf("EncodeDocument(%q) = %v, want %v", text, got, want)
+		}
+	}
+}
+
+func TestLoadParsesAgainOnlyAfterAChange(t *testing.T) {
+	first, err := loadModelDir(t, "null", map[string]string{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	path := filepath.Join(first.Dir(), "tokenizer.json")
+	if again, _ := Load(path); again != first {
+		t.Error("an unchanged file was parsed again")
+	}
+	if err := os.WriteFile(filepath.Join(first.Dir(), "config.json"), []byte(`{"eos_token_id": 259}`), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	if changed, err := Load(path); err != nil || !changed.IsStop(idEnd) {
+		t.Errorf("a new stop token was not read: %v", err)
+	}
+	if err := os.WriteFile(path, []byte("{}"), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Load(path); err == nil {
+		t.Error("a damaged file was not read")
+	}
+}
+
+func TestQuoteMatchesEncodingJSON(t *testing.T) {
+	for _, s := range []string{"", "Ġa<b>&", `"`, `\`, "\n", "\x7f", "\xff", "\u2027", "\u2028", "中"} {
+		var got, want bytes.Buffer
+		quote(&got, s)
+		e := json.NewEncoder(&want)
+		e.SetEscapeHTML(false)
+		if err := e.Encode(s); err != nil || got.String()+"\n" != want.String() {
+			t.Errorf("got %s, want %s (%v)", &got, &want, err)
 		}
 	}
 }

@@ -15,6 +15,7 @@
 package tokenizer
 
 import (
+	"crypto/sha256"
 	"slices"
 	"sync"
 )
@@ -35,6 +36,9 @@ type Tokenizer struct {
 	beginOfText, endOfText int32 // -1 when there is none
 	stops                  []int32
 	dir                    string
+
+	hashed sync.Once
+	hash   [sha256.Size]byte
 
 	// Encoders hold scratch memory and a word cache each. There are never
 	// more of them than there were calls to Encode at the same time.

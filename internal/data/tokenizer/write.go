@@ -2,11 +2,13 @@ package tokenizer
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 // Write writes the tokenizer as a tokenizer.json, indented, that Hugging Face's
@@ -25,6 +27,15 @@ func (t *Tokenizer) Write(w io.Writer) error {
 		return fmt.Errorf("tokenizer: writing a tokenizer.json: %w", err)
 	}
 	return nil
+}
+
+// Hash returns the SHA-256 of MarshalJSON.
+func (t *Tokenizer) Hash() [sha256.Size]byte {
+	t.hashed.Do(func() {
+		file, _ := t.MarshalJSON() // it cannot fail
+		t.hash = sha256.Sum256(file)
+	})
+	return t.hash
 }
 
 // MarshalJSON returns the tokenizer as a tokenizer.json.
@@ -110,8 +121,17 @@ func comma(b *bytes.Buffer, i int) {
 
 // quote writes a JSON string. Unlike json.Marshal it leaves < and > readable.
 func quote(b *bytes.Buffer, s string) {
+	if !strings.ContainsFunc(s, needsEscape) {
+		b.WriteByte('"')
+		b.WriteString(s)
+		b.WriteByte('"')
+		return
+	}
 	e := json.NewEncoder(b)
 	e.SetEscapeHTML(false)
 	_ = e.Encode(s) // a string into a buffer cannot fail
 	b.Truncate(b.Len() - 1)
 }
+
+// needsEscape holds for all that encoding/json escapes, which includes two separators and invalid bytes.
+func needsEscape(r rune) bool { return r < ' ' || r == '"' || r == '\\' || r >= '\u2028' }
