@@ -152,7 +152,7 @@ test-agents: need-go need-cc .venv/agents/ready ## Train agents of seven framewo
 .venv/trl-0.12/ready .venv/trl-0.22/ready: PIP_INSTALL := --no-deps --no-compile
 
 .PHONY: test-scripts
-test-scripts: need-go need-cc $(patsubst %,.venv/%/ready,model trl pixels $(if $(FULL),trl-0.22 trl-0.12)) ## Compare init's imports of Python scripts with their trainers (network once, Python, 6 GB)
+test-scripts: need-go need-cc $(patsubst %,.venv/%/ready,model trl pixels $(if $(FULL),trl-0.22 trl-0.12 unsloth)) ## Compare init's imports of Python scripts with their trainers (network once, Python, 6 GB)
 	GOFSDP_TRAINERS=$(CURDIR)/.venv $(GO_TEST) -count=1 -timeout=30m -run '^TestScript' ./internal/initconfig/recipe $(ARGS)
 
 GOFSDP_GITHUB ?= https://raw.githubusercontent.com/{owner}/{name}

@@ -93,14 +93,21 @@ func (f *Folder) SetBase(name string) {
 // quantizedSuffix ends the names of Unsloth's 4-bit copies of a model.
 var quantizedSuffix = lazyregexp.New(`(?i)(-unsloth)?-bnb-4bit/?$`)
 
+// UnquantizedName returns the model that one of Unsloth's 4-bit copies was made from, or "" for any other model.
+func UnquantizedName(name string) string {
+	if plain := quantizedSuffix.ReplaceAllString(name, ""); plain != name && (isModelDir(plain) || !isModelDir(name)) {
+		return plain
+	}
+	return ""
+}
+
 // useUnquantizedBase replaces a base that is stored in 4 bits with the model that it was made from.
 func (f *Folder) useUnquantizedBase() {
 	name := f.Base.Name
 	if id, _ := hfcache.ParseSnapshot(name); id != "" {
 		name = id
 	}
-	plain := quantizedSuffix.ReplaceAllString(name, "")
-	if plain != name && f.Base.Digest == "" && (isModelDir(plain) || !isModelDir(name)) {
+	if plain := UnquantizedName(name); plain != "" && f.Base.Digest == "" {
 		f.quantizedBase = name
 		f.Base.Name = plain
 		f.Base.Revision = ""

@@ -72,7 +72,7 @@ func (r *Recipe) carry(key string, value any, from ...string) { r.set(key, value
 // origin names those of the keys that the recipe gives, or else the default of the first.
 func (r *Recipe) origin(keys ...string) string {
 	if given := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !r.has(key) || r.defaulted[key] }); len(given) > 0 {
-		return "from " + strings.Join(given, ", ")
+		return "from " + strings.Join(slices.Compact(given), ", ")
 	}
 	if r.result != nil && !r.defaulted[keys[0]] {
 		return "from the script's " + keys[0]

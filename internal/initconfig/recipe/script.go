@@ -14,8 +14,10 @@ import (
 	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/initconfig/script"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // pythonScript imports the job that a script's trainer holds at train(). Its arguments follow TRL's table.
@@ -33,6 +35,9 @@ func (r *Recipe) runScript(ctx context.Context) (err error) {
 		if len(r.problems) > 0 {
 			return r.refusal()
 		}
+	}
+	if _, omitsRank := r.command.launch["no_local_rank"]; r.command.launcher == "deepspeed" && !omitsRank {
+		c.Args = append([]string{"--local_rank=0"}, c.Args...)
 	}
 	name := text.ShellJoin(c.Program)
 	o.Log("running %s until it calls train(); it gets no weights, and can neither save nor upload any", name)
@@ -124,7 +129,16 @@ func (s pythonScript) modelName(r *Recipe) (base, adapter string) {
 	if s.Model.LoRA != nil {
 		adapter = relativePath(s.Model.LoRA.Continued)
 	}
-	return r.hubRevision(relativePath(s.Model.Name)), adapter
+	return cmp.Or(s.unquantizedModel(), r.hubRevision(relativePath(s.Model.Name))), adapter
+}
+
+// unquantizedModel returns the original of a 4-bit copy that the script has loaded, or "".
+func (s pythonScript) unquantizedModel() string {
+	name := relativePath(s.Model.Name)
+	if hfcache.IsHubName(name) {
+		name, _, _ = strings.Cut(name, "@")
+	}
+	return peft.UnquantizedName(name)
 }
 
 // relativePath shortens a path in the working directory, so that it is uploaded to a cluster.
@@ -270,7 +284,12 @@ func (s pythonScript) carryRewards(r *Recipe) {
 		return
 	}
 	if redact.HasCredential(s.RewardSource) {
-		r.fail(key, "they hold a credential, which init does not write to a file; read it from the environment instead")
+		found := script.Literal{Name: "a reward"}
+		if i := slices.IndexFunc(s.RewardStrings, func(l script.Literal) bool { return redact.HasCredential(l.Text) }); i >= 0 {
+			found = s.RewardStrings[i]
+		}
+		const format = "%s holds a credential, which init does not write; read it from the environment instead"
+		r.addProblem(problem{key: key, text: text.Safef(format, found.Name), place: found.Place, fatal: true})
 	}
 	file := r.writeFile(rewardsFile, s.RewardSource)
 	for _, name := range s.Rewards {

@@ -37,6 +37,9 @@ func (s pythonScript) carryParts(r *Recipe) {
 		}
 		r.setParts("train.unfreeze", "modules_to_save", patterns)
 	}
+	if s.unquantizedModel() != "" {
+		r.differs("model", "the run quantizes the 16-bit model itself, whereas %s may keep some layers in 16 bits", s.Model.Name)
+	}
 	if s.Model.Bits == 4 {
 		r.putDefault("bnb_4bit_quant_type", s.Model.QuantType)
 	}

@@ -23,6 +23,8 @@ var releases = map[string][]string{
 	"1.20": {"trl", "pixels"},
 	"0.22": {"trl-0.22", "trl"},
 	"0.12": {"trl-0.12", "trl-0.22", "trl"},
+
+	"unsloth": {"unsloth", "trl", "pixels"},
 }
 
 // enterScripts is enterFixture with testdata's scripts, and with a release of TRL as python. It returns the path of first_step.py.
@@ -50,6 +52,7 @@ func enterScripts(t *testing.T, release string) string {
 	for name, value := range map[string]string{
 		"PATH":       filepath.Join(environments, "model/bin") + ":" + os.Getenv("PATH"),
 		"PYTHONPATH": strings.Join(packages, ":"), "HF_HUB_DISABLE_TELEMETRY": "1", "OMP_NUM_THREADS": "1",
+		"UNSLOTH_DISABLE_STATISTICS": "1", "UNSLOTH_AUTO_INSTALL": "0", "UNSLOTH_CPU_BF16": "0", // for first_step.py
 	} {
 		t.Setenv(name, value)
 	}
@@ -102,6 +105,8 @@ func TestScriptsMatchTheirTrainers(t *testing.T) {
 		{"1.20", "dpo.py"},
 		{"1.20", "packed.py"},
 		{"1.20", "images.py"},
+		{"1.20", "image_rl.py"},
+		{"unsloth", "unsloth_sft.py --explicit"},
 		{"0.22", "sft.py --epochs 2.5"},
 		{"0.22", "labels.py"},
 		{"0.22", "dpo.py"},
@@ -201,21 +206,22 @@ func TestScriptWithFlashAttentionKeepsPackedRowsApart(t *testing.T) {
 	}
 }
 
-func TestScriptRefusalsNameTheirLines(t *testing.T) {
-	enterScripts(t, "1.20")
-	source, err := os.ReadFile("refused.py")
+// wantRefusals expects the keys in a script's comments at their lines, and that nothing is written.
+func wantRefusals(t *testing.T, file string) (keys []string, refusal error) {
+	t.Helper()
+	source, err := os.ReadFile(file)
 	must(t, err)
 	weights, err := os.ReadFile("Qwen2.5-tiny/model.safetensors")
 	must(t, err)
-	_, refusal := importScript(t, "python refused.py")
-	var got, want, keys []string
+	_, refusal = importScript(t, "python "+file)
+	var got, want []string
 	for _, match := range regexp.MustCompile(`(?m)^  (\S+:\d+: \w+):`).FindAllStringSubmatch(fmt.Sprint(refusal), -1) {
 		got = append(got, match[1])
 	}
 	for n, line := range strings.Split(string(source), "\n") {
-		if _, comment, ok := strings.Cut(line, "  # "); ok {
+		if _, comment, ok := strings.Cut(line, "  # "); ok && !strings.Contains(comment, ":") {
 			for key := range strings.SplitSeq(comment, ", ") {
-				want, keys = append(want, fmt.Sprintf("refused.py:%d: %s", n+1, key)), append(keys, key)
+				want, keys = append(want, fmt.Sprintf("%s:%d: %s", file, n+1, key)), append(keys, key)
 			}
 		}
 	}
@@ -224,14 +230,20 @@ func TestScriptRefusalsNameTheirLines(t *testing.T) {
 	if !slices.Equal(slices.Compact(got), want) {
 		t.Errorf("want refusals at %q, got: %v", want, refusal)
 	}
+	after, err := os.ReadFile("Qwen2.5-tiny/model.safetensors")
+	if written, _ := filepath.Glob("run*"); err != nil || !slices.Equal(after, weights) || written != nil {
+		t.Errorf("the weights have changed, or init wrote %q: %v", written, err)
+	}
+	return keys, refusal
+}
+
+func TestScriptRefusalsNameTheirLines(t *testing.T) {
+	enterScripts(t, "1.20")
+	keys, refusal := wantRefusals(t, "refused.py")
 	for _, change := range []string{"class of model.layers.0.mlp.act_fn", "variance_epsilon of model.norm"} {
 		if !strings.Contains(fmt.Sprint(refusal), change) {
 			t.Errorf("the refusals lack the %s", change)
 		}
-	}
-	after, err := os.ReadFile("Qwen2.5-tiny/model.safetensors")
-	if written, _ := filepath.Glob("run*"); err != nil || !slices.Equal(after, weights) || written != nil {
-		t.Errorf("the weights have changed, or init wrote %q: %v", written, err)
 	}
 	t.Run("ignored", func(t *testing.T) {
 		testtier.Full(t)
@@ -264,6 +276,64 @@ func TestScriptRewardsScoreAsTheOriginals(t *testing.T) {
 	}
 }
 
+func TestScriptWithUnslothGetsItsJobForGPUs(t *testing.T) {
+	for command, want := range map[string]map[string]string{
+		"python unsloth_sft.py": {
+			"model": "./Qwen2.5-tiny", "train.lora.base": "nf4", "train.lora.rank": "4", "train.lora.alpha": "16",
+			"train.unfreeze": "[lm_head]", "train.batch": "8", "train.lr": "5e-05", "train.warmup_ratio": "0.1",
+			"train.optimizer.weight_decay": "0.001", "train.seed": "3407", "data.chat_template": "run-template.jinja",
+		},
+		"torchrun --nproc_per_node 2 unsloth_images.py": {
+			"train.lora.base": "full", "train.lora.targets": "[k_proj o_proj q_proj v_proj]", "train.vision.train": "false",
+			"train.batch": "16", "data.images.column": "images",
+		},
+		"python unsloth_rl.py": {
+			"train.lora.base": "nf4", "train.grpo.prompts_per_step": "2", "train.grpo.epsilon_high": "0.28",
+			"train.grpo.mask_truncated_completions": "true",
+		},
+		"CUDA_VISIBLE_DEVICES=0,1 python unsloth_rl.py --dpo": {"train.objective": "dpo", "train.batch": "8", "train.lr": "5e-05"},
+	} {
+		t.Run(command, func(t *testing.T) {
+			testtier.Full(t)
+			enterScripts(t, "unsloth")
+			must(t, os.CopyFS("Qwen2.5-tiny-bnb-4bit", os.DirFS("Qwen2.5-tiny")))
+			got, err := importScript(t, command)
+			must(t, err)
+			wantImport(t, got, want, "unsloth 20")
+		})
+	}
+	t.Run("refusals", func(t *testing.T) {
+		testtier.Full(t)
+		enterScripts(t, "unsloth")
+		_, _ = wantRefusals(t, "unsloth_refused.py")
+	})
+}
+
+func TestScriptWithImagesTrainsGRPO(t *testing.T) {
+	testtier.Full(t)
+	enterScripts(t, "1.20")
+	got, err := importScript(t, "python image_rl.py --grpo")
+	must(t, err)
+	wantImport(t, got, map[string]string{"data.images.root": "run-rows/images", "train.grpo.prompts_per_step": "2"})
+	if strings.Contains(got.report, "held-out") {
+		t.Errorf("the script has no held-out rows:\n%s", got.report)
+	}
+	if _, steps := trainFirstStep(t, got); steps != 6 {
+		t.Errorf("got %d steps, want 6", steps)
+	}
+}
+
+func TestScriptMustNotWriteRepliesOrCredentials(t *testing.T) {
+	testtier.Full(t)
+	enterScripts(t, "1.20")
+	_, refusal := wantRefusals(t, "leaks.py")
+	for _, name := range []string{"HEADERS", "JUDGE"} {
+		if text := fmt.Sprint(refusal); !strings.Contains(text, name+" holds a credential") || strings.Contains(text, "planted") {
+			t.Errorf("want the name %s without its value, got: %s", name, text)
+		}
+	}
+}
+
 // These scripts need no library, because none reaches a trainer.
 func TestScriptsThatSaveNoJob(t *testing.T) {
 	if _, err := exec.LookPath("python3"); err != nil {
@@ -274,7 +344,6 @@ func TestScriptsThatSaveNoJob(t *testing.T) {
 	writeFile(t, "project/sibling.py", "")
 	writeFile(t, "sibling.py", "")
 	writeFile(t, "raises.py", "\nraise KeyError('rate')\n")
-	writeFile(t, "fast.py", "from unsloth import FastLanguageModel\n")
 	writeFile(t, "exits.py", "raise SystemExit(3)\n")
 	writeFile(t, "starts.py", "import os\nos.system('echo harmless')\nos.system('cd project && torchrun train.py')\n")
 	writeFile(t, "cells.ipynb", toJSON(object{"cells": []object{
@@ -291,10 +360,10 @@ func TestScriptsThatSaveNoJob(t *testing.T) {
 		"A=b accelerate launch --num_processes 2 project/train.py": {noTrainer, "__main__ [] 2 b"},
 		"accelerate launch project/train.py":                       {"add --recipe-gpus N"},
 		"python3 raises.py":                                        {"it raised KeyError", `raises.py", line 2`},
-		"python3 fast.py":                                          {"fast.py:1: unsloth: "},
-		"exits.py":                                                 {"it exited with 3"},
-		"python3 starts.py":                                        {"starts.py:3: subprocess: the script starts a program", "harmless"},
-		"cells.ipynb":                                              {"it raised ZeroDivisionError", "b 3\n"},
+		"A=b deepspeed --num_gpus 2 project/train.py --lr 1":       {noTrainer, "__main__ ['--local_rank=0', '--lr', '1'] 2 b"},
+		"exits.py":          {"it exited with 3"},
+		"python3 starts.py": {"starts.py:3: subprocess: the script starts a program", "harmless"},
+		"cells.ipynb":       {"it raised ZeroDivisionError", "b 3\n"},
 	} {
 		var output strings.Builder
 		_, err := importCommand(t, command, initconfig.Options{Recipe: initconfig.RecipeOptions{Output: &output}})

@@ -248,7 +248,9 @@ func (r *Recipe) carryCompletionBatch(b batch) func(rows int) int {
 	} else if r.text("loss_type") == "bnpo" {
 		r.differs("loss_type", "the loss is the mean over a step's tokens, not over each micro-batch's")
 	}
-	r.differs("", "a held-out prompt gets one greedy reply, not a sampled group")
+	if r.hasHeldOut() {
+		r.differs("", "a held-out prompt gets one greedy reply, not a sampled group")
+	}
 	return func(rows int) int {
 		rollouts := rows / max(rollout/group, 1) // the sampler drops an incomplete one
 		return divideUp(rollouts*rollout, b.size())

@@ -72,8 +72,16 @@ type Job struct {
 	Model              Model
 	Tokenizer          Tokenizer
 	Rows               Rows
-	Rewards            []string // their names in RewardSource
-	RewardSource       string   `json:"reward_source"`
+	Rewards            []string  // their names in RewardSource
+	RewardSource       string    `json:"reward_source"`
+	RewardStrings      []Literal `json:"reward_strings"` // of the script, that RewardSource has
+}
+
+// Literal is a string in the script.
+type Literal struct {
+	Text  string
+	Name  string // of its variable or function
+	Place string
 }
 
 // Argument is a field of the trainer's arguments.
@@ -189,7 +197,7 @@ func (c Command) process(ctx context.Context, start string) *exec.Cmd {
 // Libraries names the releases that the script ran on.
 func (r *Result) Libraries() string {
 	var found []string
-	for _, name := range []string{"python", "torch", "transformers", "trl", "peft", "accelerate", "datasets"} {
+	for _, name := range []string{"python", "torch", "transformers", "trl", "peft", "accelerate", "datasets", "unsloth"} {
 		if version := r.Versions[name]; version != "" {
 			found = append(found, name+" "+version)
 		}

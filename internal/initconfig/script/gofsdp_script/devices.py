@@ -1,4 +1,4 @@
-"""Shows the script a GPU and the libraries a CPU, so that the job is the one that a GPU would run."""
+"""Shows the script and Unsloth a GPU and other libraries a CPU, so that the job is the one that a GPU would run."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def visible_gpus() -> int:
 
 def answer(owner: Any, name: str, to_script: Callable[[], Any], to_libraries: Callable[[], Any] | None = None) -> None:
     def replacement(original: Any, *args: Any, **kwargs: Any) -> Any:
-        if origin.called_by_script():
+        if origin.called_by_script() or origin.called_by_unsloth():
             return to_script()
         return to_libraries() if to_libraries else original(*args, **kwargs)
 
@@ -57,6 +57,7 @@ def patch_torch(torch: Any) -> None:
     actions = "init set_device synchronize ipc_collect reset_peak_memory_stats set_per_process_memory_fraction"
     for name, value in (values | dict.fromkeys(counters.split(), 0) | dict.fromkeys(actions.split())).items():
         answer(cuda, name, constant(value))
+        answer(cuda.memory, name, constant(value))
     wrap(torch, "set_default_device", skip)
     wrap(torch, "compile", lambda _, model=None, **options: (lambda inner: inner) if model is None else model)
     wrap(torch.distributed, "init_process_group", join_fake_group)
@@ -106,6 +107,8 @@ def tensor_mode(torch: Any) -> Any:
                 kwargs = kwargs | {"device": "cpu"}
             if is_weight and name not in HARMLESS and origin.called_by_script(through=("torch",)):
                 return use_weight(name, lambda: func(*args, **kwargs))
+            if name == "copy_" and getattr(args[-1], "is_meta", False) and not origin.called_by_script():
+                return first  # TRL copies the adapter for its reference
             return func(*args, **kwargs)
 
     def use_weight(name: str, call: Callable[[], Any]) -> Any:

@@ -69,18 +69,15 @@ class RunConfig(dict[str, Any]):
 
 
 class StandInFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
-    """Replaces the loggers, whether or not they are installed, and refuses Unsloth."""
+    """Replaces the loggers, whether or not they are installed."""
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        if name.partition(".")[0] not in LOGGERS and name != "unsloth":
+        if name.partition(".")[0] not in LOGGERS:
             return None
         is_probed = any(frame.f_code.co_name == "_is_package_available" for frame in origin.callers())
         return None if is_probed else ModuleSpec(name, self, is_package=True)
 
     def exec_module(self, module: ModuleType) -> None:
-        if module.__name__ == "unsloth":
-            advice = "write the job as a command of trl, as docs/migrating/trl.md shows"
-            session.stop("unsloth", f"it has other defaults without a GPU, so its scripts are not imported; {advice}")
         run: Any = Stub()
         run.config = RunConfig()
 

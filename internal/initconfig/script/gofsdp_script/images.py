@@ -71,10 +71,10 @@ def attach(batch: Any, rows: list[dict[str, Any]], trainer: Any) -> None:
     limits.update(json.loads((session.DIRECTORY / "limits.json").read_text()))
     pad = trainer.model.config.image_token_id
     for row in rows:
-        ids = row["input_ids"]
+        ids = row["input_ids"] if "input_ids" in row else row["prompt_ids"]
         runs = sum(token == pad and before != pad for before, token in zip([None, *ids], ids, strict=False))
         row["images"], names = [f"{name}.png" for name in names[:runs]], names[runs:]
-        if any(label == pad for label in row["labels"]):
+        if pad in row.get("labels", ()):
             session.differ("", "image tokens are not trained, whereas the script counts them in its loss")
             row["labels"] = [-100 if label == pad else label for label in row["labels"]]
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 import dis
+import functools
+import os
 import re
 import sys
 from collections.abc import Iterator
@@ -30,6 +32,13 @@ CARRIED_LORA = frozenset(
     "r lora_alpha lora_dropout use_rslora target_modules exclude_modules layers_to_transform layers_pattern task_type "
     "modules_to_save peft_type peft_version base_model_name_or_path revision inference_mode auto_mapping runtime_config "
     "init_lora_weights ensure_weight_tying".split()
+)
+TRAINING_LIBRARIES = ("torch", "transformers", "trl", "peft", "accelerate")
+FUNCTION_TYPES = (FunctionType, staticmethod, classmethod, property, functools.partial)
+# The parts of those that only load, save, check or tokenize. Their effect is in the model or the rows by now.
+HARMLESS_PATCH = re.compile(
+    r"[._](load|save|imports?|available|check|from_pretrained|download|push)(_\w*)?$|Callback|Collator|Tokeniz|Processor"
+    r"|^transformers\.(utils|dynamic_module_utils)\.|^trl\.data_utils\."
 )
 HOOKS = ("_forward_hooks", "_forward_pre_hooks", "_backward_hooks", "_backward_pre_hooks")
 
@@ -62,6 +71,33 @@ def check_trainer(trainer: Any) -> None:
             session.refuse(name, f"put the code in a file, and name it with {flag} before the --", place)
     if trainer.compute_metrics is not None:
         session.differ("compute_metrics", "it is not run; train.task scores replies")
+
+
+def check_unsloth(trainer: Any) -> None:
+    """Refuses the settings that only Unsloth's trainers have."""
+    if "unsloth" not in sys.modules:
+        return
+    args = trainer.args
+    tables = (value for name, value in trainer.model.named_parameters() if re.search("embed_tokens|lm_head", name))
+    rate = getattr(args, "embedding_learning_rate", None)
+    for name, is_set, text in (
+        (
+            "embedding_learning_rate",
+            rate not in (None, args.learning_rate) and any(table.requires_grad for table in tables),
+            "the embedding and the output layer have the rate of the other weights",
+        ),
+        ("loraplus_lr_ratio", getattr(args, "loraplus_lr_ratio", None) not in (None, 1), "A and B have the same rate"),
+        ("q_galore_config", getattr(args, "q_galore_config", None), "the optimizer is always AdamW"),
+        (
+            "vllm_sampling_params",
+            getattr(args, "vllm_sampling_params", None),
+            "sampling has only the temperature and the top_p of GRPOConfig",
+        ),
+        ("context_parallel_size", getattr(args, "context_parallel_size", 1) != 1, "it changes the ranks' batch"),
+        ("UNSLOTH_TOKEN_BUDGET", int(os.environ.get("UNSLOTH_TOKEN_BUDGET") or 0), "a step counts rows, not tokens"),
+    ):
+        if is_set:
+            session.refuse(name, text, trainer.gofsdp_place)
 
 
 def names_in(code: CodeType) -> set[str]:
@@ -118,14 +154,32 @@ def check_code(model: Any) -> None:
             session.refuse("hooks", "the script adds a hook to the model", origin.place_of(function))
 
 
-def check_functions(model: Any) -> None:
-    """Refuses the script's functions in the modules that compute the forward pass and the loss."""
-    names = {type(module).__module__ for module in model.modules()}
-    for name in sorted(filter(origin.is_known, names | {"torch.nn.functional", "transformers.loss.loss_utils"})):
-        for key, value in getattr(sys.modules.get(name), "__dict__", {}).items():
-            function = origin.foreign_function(value) if isinstance(value, FunctionType) else None
-            if function and not origin.is_installed(function.__globals__.get("__name__", "")):
-                session.refuse("forward", f"the script replaces {name}.{key}", origin.place_of(function))
+def library_members() -> Iterator[tuple[str, Any]]:
+    """Yields the attributes of the training libraries' modules, with those of their classes and registries."""
+    for name, module in list(sys.modules.items()):
+        if name.partition(".")[0] not in TRAINING_LIBRARIES:
+            continue
+        for key, value in list(getattr(module, "__dict__", {}).items()):
+            yield f"{name}.{key}", value
+            if type(value) is dict and key.isupper() and name.startswith("transformers."):
+                yield from ((f"{name}.{key}", item) for item in value.values())
+            elif issubclass(type(value), type) and vars(value).get("__module__") == name and "Trainer" not in key:
+                yield from ((f"{name}.{key}.{member}", item) for member, item in vars(value).items())
+
+
+def check_libraries() -> None:
+    """Refuses the script's functions and classes in libraries. check_trainer has seen those in a trainer."""
+    refused = {finding.place for finding in session.refusals}
+    for path, value in library_members():
+        is_class = issubclass(type(value), type) and not origin.is_installed(str(vars(value).get("__module__")))
+        for member in vars(value).values() if is_class else [value]:
+            function = origin.foreign_function(member) if type(member) in FUNCTION_TYPES else None
+            if not function or origin.is_installed(function.__globals__.get("__name__", "")):
+                continue
+            if (place := origin.place_of(function)) not in refused and not HARMLESS_PATCH.search(path):
+                session.refuse("patches", f"the script replaces {path}", place)
+                refused.add(place)
+            break
 
 
 def changed_settings(stored: dict[str, Any], now: dict[str, Any]) -> Iterator[str]:
@@ -213,7 +267,7 @@ def describe_model(model: Any) -> dict[str, Any]:
     if not kind.endswith(("ForCausalLM", "ForConditionalGeneration")):
         session.refuse("model", f"{kind} has another head than a language model's", source.place, fatal=True)
     check_code(model)
-    check_functions(model)
+    check_libraries()
     check_weights(base, source)
     check_layers(base, source)
     trained: dict[str, bool] = {}

@@ -7,7 +7,7 @@ import dataclasses
 import os
 import re
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, NoReturn
 
 from . import origin, session
 from .patching import after_import, skip, wrap
@@ -15,6 +15,8 @@ from .patching import after_import, skip, wrap
 HUB_OPTIONS = ("cache_dir", "revision", "subfolder", "token", "local_files_only")
 WEIGHT_FILES = ["*.safetensors", "*.bin", "*.pt", "*.pth", "*.gguf", "*.onnx"]
 tokenizers: list[Any] = []  # in the order of loading; a plain Trainer often holds none
+PLACEHOLDER = "gofsdpplaceholder"  # one word in lower case, which survives a script's cleaning of a reply
+generations: list[str] = []  # the script's line, for each prompt that it has generated from
 
 
 @dataclasses.dataclass
@@ -119,13 +121,23 @@ def load_model(_: Any, cls: Any, pretrained_model_name_or_path: Any, *args: Any,
     return model
 
 
-def refuse_forward(*_: Any) -> None:
+def refuse_forward(*_: Any) -> NoReturn:
     session.stop("forward", "the script runs the model outside Trainer.train(), and init reads no weights")
 
 
 def generate(_: Any, model: Any, inputs: Any = None, *args: Any, **options: Any) -> Any:
-    session.refuse("generate", "init reads no weights, so it cannot generate; if ignored, each reply is empty")
-    return options.get("input_ids") if inputs is None else inputs
+    """Answers each prompt with PLACEHOLDER. rows.check_replies decides whether the rows depend on that."""
+    import torch
+
+    prompts = options.get("input_ids") if inputs is None else inputs
+    if prompts is None or not tokenizers:
+        refuse_forward()
+    generations.extend([origin.current_place()] * len(prompts))
+    if streamer := options.get("streamer"):
+        streamer.end()
+    reply = tokenizers[-1].encode(PLACEHOLDER, add_special_tokens=False, return_tensors="pt")
+    sequences = torch.cat([prompts, reply.expand(len(prompts), -1)], dim=1)
+    return sequences.repeat_interleave(options.get("num_return_sequences") or 1, dim=0)
 
 
 def resize(original: Any, model: Any, new_num_tokens: Any = None, pad_to_multiple_of: Any = None, **_: Any) -> Any:

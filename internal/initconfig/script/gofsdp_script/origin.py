@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from types import FrameType
 from typing import Any
 
@@ -15,18 +17,28 @@ KNOWN = frozenset(
 START = os.getcwd()
 
 
+def file_of(module: str) -> str:
+    return str(getattr(sys.modules.get(module), "__dict__", {}).get("__file__") or "")
+
+
 def is_known(module: str) -> bool:
     package = module.partition(".")[0]
-    return package in KNOWN or package in sys.stdlib_module_names and is_installed(module)
+    return package in KNOWN or is_unsloth(module) or package in sys.stdlib_module_names and is_installed(module)
 
 
 def is_installed(module: str) -> bool:
     """Reports whether a module is from the standard library or a package, and so not from the user's project."""
     if module == "__main__":
         return False
-    file = getattr(sys.modules.get(module), "__dict__", {}).get("__file__") or ""
-    in_library = not file or file.startswith(os.path.dirname(os.__file__)) or "-packages" + os.sep in file
-    return in_library or module.partition(".")[0] in KNOWN
+    return is_in_library(file_of(module)) or module.partition(".")[0] in KNOWN or is_unsloth(module)
+
+
+@functools.cache
+def is_in_library(file: str) -> bool:
+    if not file or file.startswith(os.path.dirname(os.__file__)) or "-packages" + os.sep in file:
+        return True
+    roots = (root for root in sys.path[1:] if root and file.startswith(root + os.sep))
+    return any(any(Path(root).glob("*.dist-info")) for root in roots)  # as after pip install --target
 
 
 def module_of(frame: FrameType) -> str:
@@ -48,6 +60,20 @@ def called_by_script(through: tuple[str, ...] = ()) -> bool:
         if module_of(frame).partition(".")[0] not in through:
             return not is_installed(module_of(frame))
     return False
+
+
+def is_unsloth(module: str) -> bool:
+    """Reports whether a module is Unsloth's, or one that it has generated."""
+    if module.partition(".")[0] in ("unsloth", "unsloth_zoo"):
+        return True
+    if "unsloth" not in sys.modules:
+        return False
+    generated = os.path.abspath(os.environ.get("UNSLOTH_COMPILE_LOCATION", "unsloth_compiled_cache"))
+    return os.path.abspath(file_of(module)).startswith(generated + os.sep)
+
+
+def called_by_unsloth() -> bool:
+    return is_unsloth(module_of(next(callers())))
 
 
 def place(file: str, line: int) -> str:

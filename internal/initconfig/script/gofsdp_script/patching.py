@@ -36,7 +36,7 @@ def wrap(owner: Any, name: str, replacement: Callable[..., Any]) -> None:
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         return replacement(original, *args, **kwargs)
 
-    setattr(owner, name, classmethod(wrapper) if isinstance(member, classmethod) else wrapper)
+    setattr(owner, name, type(member)(wrapper) if isinstance(member, classmethod | staticmethod) else wrapper)
 
 
 def skip(*args: Any, **kwargs: Any) -> None:

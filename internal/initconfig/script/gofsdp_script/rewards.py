@@ -29,7 +29,11 @@ Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 
 
 class Unwritable(Exception):
-    """A value that source cannot express, or must not hold."""
+    """A value that source cannot express."""
+
+
+class Credential(Exception):
+    """Its argument is a string that source must not hold."""
 
 
 def global_names(code: CodeType) -> set[str]:
@@ -72,7 +76,7 @@ def check_literal(name: str, value: Any) -> None:
     if isinstance(value, str) and (
         SECRET_FORMAT.search(value) or SECRET_NAME.search(name) and SECRET_VALUE.fullmatch(value)
     ):
-        raise Unwritable(f"{name or 'a string'} looks like a credential; read it from the environment instead")
+        raise Credential(value)
 
 
 def named_literals(tree: ast.AST) -> Iterator[tuple[str, Any]]:
@@ -82,6 +86,20 @@ def named_literals(tree: ast.AST) -> Iterator[tuple[str, Any]]:
         elif isinstance(node, ast.keyword | ast.Assign) and isinstance(node.value, ast.Constant):
             name = node.arg or "" if isinstance(node, ast.keyword) else ast.unparse(node.targets[0])
             yield name.rpartition(".")[2], node.value.value
+
+
+def script_strings() -> dict[str, dict[str, str]]:
+    """Returns the string literals in the script's files and cells, each with its place and its variable."""
+    files = [origin.file_of(name) for name in list(sys.modules) if not origin.is_installed(name)]
+    strings: dict[str, dict[str, str]] = {}
+    for file in files + [name for name in linecache.cache if ".ipynb[" in name]:
+        for node in ast.walk(ast.parse("".join(linecache.getlines(file)))):  # inner nodes come later
+            target = node.targets[0] if isinstance(node, ast.Assign) else getattr(node, "target", None)
+            name = ast.unparse(target) if isinstance(target, ast.Name) else getattr(node, "name", None)
+            for part in ast.walk(node) if name else ():
+                if isinstance(part, ast.Constant) and isinstance(part.value, str):
+                    strings[part.value] = {"name": str(name), "place": origin.place(file, part.lineno)}
+    return strings
 
 
 class Writer:
@@ -301,9 +319,9 @@ class Writer:
         )
 
 
-def write(functions: list[Any]) -> tuple[list[str], str]:
-    """Returns the names of the functions, and the module that has them."""
-    writer, names = Writer(), []
+def write(functions: list[Any]) -> dict[str, Any]:
+    """Returns the names of the functions, the module that has them, and the script's strings in that module."""
+    writer, names, strings = Writer(), [], script_strings()
     for function in functions:
         hint = getattr(function, "__name__", None) or getattr(function, "func", type(function)).__name__
         own = origin.foreign_function(function) or origin.foreign_function(type(function).__call__)
@@ -311,7 +329,13 @@ def write(functions: list[Any]) -> tuple[list[str], str]:
             if hasattr(function, "state_dict"):
                 raise Unwritable("it is a reward model")
             names.append(writer.bind(hint, function))
+        except Credential as error:
+            found = strings.get(error.args[0], {"name": hint, "place": origin.place_of(own) if own else ""})
+            text = "holds a credential, which init does not write; read it from the environment instead"
+            session.refuse("reward_funcs", f"{found['name']} {text}", found["place"], fatal=True)
         except Unwritable as error:
             text = f"{hint} cannot be saved: {error}; put the rewards in a file, and name them with --reward"
             session.refuse("reward_funcs", text, origin.place_of(own) if own else "", fatal=True)
-    return names, writer.source() if len(names) == len(functions) else ""
+    source = writer.source()
+    written = [found | {"text": text} for text, found in strings.items() if text in source]
+    return {"rewards": names, "reward_source": source, "reward_strings": written}

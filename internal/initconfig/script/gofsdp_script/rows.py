@@ -5,10 +5,11 @@ from __future__ import annotations
 import collections
 import itertools
 import json
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from . import images, session
+from . import images, models, session
 
 IGNORED = -100
 Row = dict[str, Any]
@@ -17,7 +18,7 @@ KNOWN_KEYS = frozenset(
     "input_ids labels attention_mask position_ids completion_mask assistant_masks length seq_lengths seq_idx "
     "cu_seq_lens_q cu_seq_lens_k max_length_q max_length_k token_type_ids mm_token_type_ids pixel_values image_grid_thw "
     "prompt_input_ids prompt_attention_mask chosen_input_ids chosen_attention_mask rejected_input_ids "
-    "rejected_attention_mask".split()
+    "rejected_attention_mask packed_seq_lengths".split()
 )
 
 
@@ -81,8 +82,8 @@ class Reader:
 
     def pairs(self, batch: Any) -> list[Row]:
         columns = self.lists(batch)
-        if "pixel_values" in batch:
-            session.stop("images", "pairs with images are not imported from scripts; save the rows, and use trl dpo")
+        if "pixel_values" in batch and "completion_mask" not in columns:
+            session.stop("images", "pairs with images need TRL 0.29 or later")
 
         def select(ids: str, mask: str) -> list[list[int]]:
             return [list(itertools.compress(*row)) for row in zip(columns[ids], columns[mask], strict=True)]
@@ -99,8 +100,10 @@ class Reader:
         rows = [
             dict(zip(("prompt_ids", "chosen_ids", "rejected_ids"), p, strict=True)) for p in zip(*parts, strict=True)
         ]
-        self.counts["untrained"] += sum(not all(row.values()) for row in rows)
-        return [row for row in rows if all(row.values())]
+        images.attach(batch, rows, self.trainer)  # the rejected half of the batch repeats them
+        trained = [row for row in rows if row["prompt_ids"] and row["chosen_ids"] and row["rejected_ids"]]
+        self.counts["untrained"] += len(rows) - len(trained)
+        return trained
 
     def read(self, loader: Any, convert: Callable[[Any], list[Row]], limit: int | None) -> Iterator[Row]:
         """Yields the rows of a data loader in the order of its dataset. limit bounds the items of a stream."""
@@ -133,6 +136,26 @@ def write(name: str, rows: Iterable[Row]) -> int:
     return count
 
 
+def check_replies(tokenizer: Any, count: int) -> None:
+    """Refuses generation before training, if the count training rows may hold its replies or be selected by them."""
+    if not models.generations:
+        return
+
+    def has_reply(line: str) -> bool:
+        tokens = (value for key, value in json.loads(line).items() if key.endswith("_ids") and isinstance(value, list))
+        return any(models.PLACEHOLDER in text.lower() for text in [line, *map(tokenizer.decode, tokens)])
+
+    lines = (line for path in session.ROWS.glob("*.jsonl") for line in path.read_text(encoding="utf-8").splitlines())
+    if any(map(has_reply, lines)):
+        text = "the rows have the model's replies, and init reads no weights; save the rows in a file first"
+        session.refuse("generate", text, models.generations[0], fatal=True)
+    elif len(models.generations) >= count:
+        text = "the model's replies may select the rows, and init reads no weights; if ignored, they are placeholders"
+        session.refuse("generate", text, models.generations[0])
+    else:
+        session.differ("generate", f"the replies before training, at {models.generations[0]}, were placeholders")
+
+
 def held_out_sets(trainer: Any) -> list[Any]:
     sets = trainer.eval_dataset
     if isinstance(sets, dict) and len(sets) > 1:
@@ -162,11 +185,9 @@ def save(trainer: Any, objective: str, gpus: int) -> dict[str, Any]:
         session.differ("", f"{counts['untrained']} rows have no trained token, and are left out")
     if counts["left_padded"]:
         session.differ("padding_side", "a row's first token is never trained, whereas left padding trains it")
-    counts_first = session.version("transformers").startswith("4.") and getattr(
-        trainer, "model_accepts_loss_kwargs", False
-    )
-    if counts["first_labels"] and counts_first:
-        session.differ(
-            "", "transformers 4 also counts each row's first token in the loss's divisor, so its loss is lower"
-        )
+    weighs_tokens = getattr(trainer, "model_accepts_loss_kwargs", False)
+    counts_first = session.version("transformers").startswith("4.") and "unsloth" not in sys.modules
+    if counts["first_labels"] and weighs_tokens and counts_first:
+        text = "transformers 4 also counts each row's first token in the loss's divisor, so its loss is lower"
+        session.differ("", text)
     return result | {"longest": reader.longest, "packed": counts["packed"] > 0, "images": images.limits}

@@ -60,7 +60,8 @@ def finish(**result: Any) -> NoReturn:
     """Writes the result and exits at once, so that no finally block or exit handler saves or uploads anything."""
     result["refusals"] = [dataclasses.asdict(finding) for finding in refusals]
     result["differences"] = [dataclasses.asdict(finding) for finding in differences]
-    result["versions"] = {name: version(name) for name in LIBRARIES} | {"python": sys.version.split()[0]}
+    libraries = [*LIBRARIES, *sys.modules.keys() & {"unsloth"}]
+    result["versions"] = {name: version(name) for name in libraries} | {"python": sys.version.split()[0]}
     try:
         (DIRECTORY / "result.json").write_text(json.dumps(result), encoding="utf-8")
         sys.stdout.flush()

@@ -12,7 +12,7 @@ import traceback
 from pathlib import Path
 from types import ModuleType
 
-from . import devices, guards, models, patching, session, trainers  # noqa: F401 (importing registers their patches)
+from . import devices, guards, models, patching, session, trainers, unsloth  # noqa: F401 (importing registers their patches)
 
 MAGIC = re.compile(r"(\s*)(?:\w+\s*=\s*(?=!))?(!(?!=)|%(?=[A-Za-z%]))(.*)")
 RUNNING_CELL_MAGICS = ("%%capture", "%%time")
@@ -73,6 +73,7 @@ def main() -> None:
     kind, sys.argv = sys.argv[1], sys.argv[2:]
     sys.dont_write_bytecode = True
     guards.install()
+    unsloth.install()
     patching.install()
     try:
         run(kind, sys.argv[0])

@@ -37,11 +37,14 @@ def switch_off(args: Any) -> None:
         if value := getattr(args, name, None):
             asked[name] = value
             setattr(args, name, off)
+    if hasattr(args, "mixed_precision"):
+        args.mixed_precision = "no"
 
 
 def library_fields(args: Any) -> list[Any]:
-    """Returns the fields of the arguments, without those that a subclass of the script adds."""
-    known = next(cls for cls in type(args).__mro__ if origin.is_known(cls.__module__))
+    """Returns the fields of the arguments, without those that a subclass of the script or of Unsloth adds."""
+    classes = (cls for cls in type(args).__mro__ if not cls.__name__.startswith("Unsloth"))
+    known = next(cls for cls in classes if origin.is_known(cls.__module__) and "__dataclass_fields__" in vars(cls))
     return [field for field in dataclasses.fields(known) if field.init and not field.name.startswith("_")]
 
 
@@ -68,6 +71,7 @@ def construct(original: Any, trainer: Any, *args: Any, **options: Any) -> None:
         if hasattr(value, "gofsdp_given"):
             switch_off(value)
             vars(trainer).setdefault("gofsdp_args", value)
+    os.environ["ACCELERATE_MIXED_PRECISION"] = "no"  # Unsloth sets it
     if "gofsdp_place" not in vars(trainer):
         trainer.gofsdp_place = origin.current_place()
         trainer.gofsdp_options = options
@@ -121,7 +125,7 @@ def describe_arguments(trainer: Any) -> list[dict[str, Any]]:
         is_changed = name in own.gofsdp_resolved and getattr(own, name) != own.gofsdp_resolved[name]
         is_derived = name in ("generation_batch_size", "steps_per_generation") and not own.gofsdp_resolved.get(name)
         given = name in own.gofsdp_given or is_changed and not is_derived
-        value = "" if name.endswith("hub_token") else own.gofsdp_asked.get(name, value)
+        value = "" if name.endswith("hub_token") else (args.gofsdp_asked | own.gofsdp_asked).get(name, value)
         if name == "deepspeed" and isinstance(value, str) and os.path.exists(value):
             value = os.path.abspath(value)
         arguments.append({"name": name, "value": plain(value), "given": given})
@@ -141,10 +145,12 @@ def count_steps(trainer: Any) -> int:
 
 def describe_job(trainer: Any, resumes: bool) -> dict[str, Any]:
     name = next(cls.__name__ for cls in type(trainer).__mro__ if origin.is_known(cls.__module__))
+    name = "SFTTrainer" if name == "UnslothTrainer" else name.removeprefix("Unsloth")
     if name not in OBJECTIVES:
         session.stop("trainer", f"{name} is not imported; Trainer, SFTTrainer, DPOTrainer and GRPOTrainer are")
     objective = OBJECTIVES[name]
     inspection.check_trainer(trainer)
+    inspection.check_unsloth(trainer)
     model = inspection.describe_model(trainer.model)
     if objective == "dpo" or objective == "grpo" and trainer.args.beta:
         inspection.check_reference(trainer)
@@ -156,7 +162,7 @@ def describe_job(trainer: Any, resumes: bool) -> dict[str, Any]:
     is_split = inspection.base_of(trainer.model).gofsdp_source.is_split
     gpus = devices.processes() if is_split else devices.visible_gpus()
     tokenizer = inspection.tokenizer_of(trainer)
-    job = {
+    job: dict[str, Any] = {
         "trainer": name,
         "objective": objective,
         "place": origin.current_place(),
@@ -169,8 +175,9 @@ def describe_job(trainer: Any, resumes: bool) -> dict[str, Any]:
         "tokenizer": inspection.describe_tokenizer(tokenizer),
         "rows": rows.save(trainer, objective, gpus),
     }
+    rows.check_replies(tokenizer, job["rows"]["train"])
     if objective == "grpo":
-        job["rewards"], job["reward_source"] = rewards.write(trainer.reward_funcs)
+        job |= rewards.write(trainer.reward_funcs)
     return job
 
 

@@ -4,10 +4,11 @@ import torch
 from huggingface_hub import upload_folder
 from peft import LoraConfig, get_peft_model
 from transformers import AutoModelForCausalLM, AutoTokenizer, Trainer, TrainerCallback, TrainingArguments
+from transformers.loss import loss_utils
 
 tokenizer = AutoTokenizer.from_pretrained("Qwen2.5-tiny")
 model = AutoModelForCausalLM.from_pretrained("Qwen2.5-tiny", attention_dropout=0.1)  # config, model, use_dora
-model.generate(**tokenizer("Hi", return_tensors="pt").to(model.device))  # generate
+model.generate(**tokenizer(["Hi"] * 4, return_tensors="pt").to(model.device))  # generate
 model.save_pretrained("Qwen2.5-tiny")  # save
 torch.save(model.state_dict(), "Qwen2.5-tiny/model.safetensors")  # save
 upload_folder(repo_id="me/model", folder_path="Qwen2.5-tiny")  # upload
@@ -20,7 +21,10 @@ model.model.layers[0].mlp.act_fn = torch.nn.ReLU()
 model.model.norm.variance_epsilon = 0.1
 model.model.norm.register_forward_hook(lambda module, inputs, output: output * 2)  # hooks
 model.model.layers[0].mlp.forward = lambda x: x  # forward
-torch.nn.functional.cross_entropy = lambda *args, **kwargs: 0  # forward
+torch.nn.functional.cross_entropy = lambda *args, **kwargs: 0  # patches
+torch.optim.AdamW.step = lambda self, closure=None: None  # patches
+loss_utils.LOSS_MAPPING["ForCausalLM"] = lambda *args, **kwargs: 0  # patches
+torch.load = lambda *args, **kwargs: None
 model = get_peft_model(model, LoraConfig(target_modules=["q_proj"])).merge_and_unload()  # merge_and_unload
 model = get_peft_model(model, LoraConfig(target_modules=["v_proj"], use_dora=True))
 
