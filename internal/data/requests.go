@@ -1,6 +1,8 @@
 package data
 
 import (
+	"strings"
+
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
@@ -14,6 +16,10 @@ func (d *document) sampleRequest(s *chat.RequestSampler) {
 		s.AddPrompt(d.Prompt)
 		return
 	}
+	if d.Kind == rowdecode.PlainText && d.Tokens != nil { // its format is not the chat template's
+		s.AddPrompt(opening(d.Text))
+		return
+	}
 	c, asked := d.Chat, false
 	for i, m := range c.Messages {
 		asked = asked || m.Role == chat.User
@@ -23,6 +29,18 @@ func (d *document) sampleRequest(s *chat.RequestSampler) {
 			return
 		}
 	}
+}
+
+// opening returns a text without its last line, or if it has only one, without its last word.
+func opening(text string) string {
+	text = strings.TrimSpace(text)
+	if i := strings.LastIndex(text, "\n"); i > 0 {
+		return text[:i+1]
+	}
+	if i := strings.LastIndex(text, " "); i > 0 {
+		return text[:i]
+	}
+	return text
 }
 
 // sampleRequest adds a rendered row of prompts.

@@ -68,6 +68,20 @@ func TestTokenRowsAreTrainedAsTheyAre(t *testing.T) {
 	}
 }
 
+func TestTokenRowsGiveTheirOwnRequest(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, promptingTemplate)}
+	for marked, want := range map[string]string{
+		"[Lot?\n### Response:\nfig<|endoftext|>]": `{"prompt":"Lot?\n### Response:\n"}`,
+		// The collator's padding is the end token.
+		"[<|im_start|>user\nLot?]<|im_end|>[\n<|im_start|>assistant\nfig]<|im_end|>[\n]": `{"messages":[{"content":"Lot?","role":"user"}]}`,
+	} {
+		d, _ := openAllowed(t, rowSettings(t, "ids.jsonl", tokenRow(o.Tokenizer, marked)), o)
+		if got := d.Requests().Example; got != want {
+			t.Errorf("%q: the request is %s, want %s", marked, got, want)
+		}
+	}
+}
+
 func TestTokenRowMasksAndNotations(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, "")}
 	ids := o.Tokenizer.Encode(nil, "abcd")

@@ -40,7 +40,7 @@ func newNextSteps(dr *draft, measured measurement, file string) nextSteps {
 	case measured.undecided != nil:
 		n.wrote = fmt.Sprintf("wrote %s, with %s in place of its templates\n", file, placeholder)
 	default:
-		n.wrote = fmt.Sprintf("wrote %s: %s\n", file, dr.Summary)
+		n.wrote = fmt.Sprintf("wrote %s: %s%s\n", file, dr.Summary, heldOutNote(dr))
 		n.commands = &nextCommands{
 			file: file, local: findLocalRun(dr), result: dr.result(), generateFlags: generateFlags(dr),
 			defersMerge: dr.result() == "adapter" && !dr.cfg.Train.LoRA.Merge,
@@ -175,4 +175,12 @@ func firstExample(dr *draft) string {
 		}
 	}
 	return out.String()
+}
+
+// heldOutNote explains why an import's summary counts more rows than the trainer's log.
+func heldOutNote(dr *draft) string {
+	if _, heldOut, _ := dr.Counts(); dr.imported != nil && heldOut > 0 {
+		return fmt.Sprintf("; %s%d held out", dr.About(), heldOut)
+	}
+	return ""
 }

@@ -87,16 +87,15 @@ func (x *Decoder) collapseImages(t *Tokens) error {
 // findReply returns the last run of trained tokens. If that has a header of the assistant, the reply starts after the last one.
 func (x *Decoder) findReply(t Tokens, text string, template *chat.Template) chat.Span {
 	whole := len(t.IDs)
-	end := whole
-	for end > 0 && !t.Trained[end-1] {
-		end--
-	}
+	start, end := lastRun(t.Trained)
 	if end == 0 {
 		return chat.Span{Start: whole, End: whole}
 	}
-	start := end
-	for start > 0 && t.Trained[start-1] {
-		start--
+	// A collator whose padding is the end token masks that, and trains the line break after it.
+	if start > 0 && x.Tokenizer.Special(t.IDs[start-1]) && len(bytes.TrimSpace(x.Tokenizer.Decode(nil, t.IDs[start:end]))) == 0 {
+		if earlierStart, earlierEnd := lastRun(t.Trained[:start]); earlierEnd > 0 {
+			start, end = earlierStart, earlierEnd
+		}
 	}
 	if template != nil {
 		afterHeader, offset := AssistantTurn(text[:len(text)-x.textLength(t.IDs[end:])], template), 0
@@ -112,6 +111,19 @@ func (x *Decoder) findReply(t Tokens, text string, template *chat.Template) chat
 		return chat.Span{Start: whole, End: whole}
 	}
 	return chat.Span{End: end} // a first token is never a target, so one alone is no prompt
+}
+
+// lastRun returns the bounds of the last run of trained tokens. end is 0 without one.
+func lastRun(trained []bool) (start, end int) {
+	end = len(trained)
+	for end > 0 && !trained[end-1] {
+		end--
+	}
+	start = end
+	for start > 0 && trained[start-1] {
+		start--
+	}
+	return start, end
 }
 
 // withoutStop removes the tokens that end a reply, and the white space after them.

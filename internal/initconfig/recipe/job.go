@@ -30,15 +30,17 @@ type Job struct {
 	// RowsFrom is the temporary directory of a script's rows, which Settings expect in RowsDir. Both are empty otherwise.
 	RowsFrom, RowsDir string
 
-	recipe      *Recipe
-	batch       string // how the batch is computed
-	limit       lengthLimit
-	schedule    func(rows int) // sets steps, and the settings that depend on it
-	steps       int            // that the trainer takes
-	estimated   bool           // steps is
-	stepShare   float64        // of our step that one of those is, if they differ
-	warmupKey   string         // the recipe's key for train.warmup
-	differences []difference
+	recipe    *Recipe
+	batch     string // how the batch is computed
+	limit     lengthLimit
+	schedule  func(rows int) // sets steps, and the settings that depend on it
+	steps     int            // that the trainer takes
+	estimated bool           // steps is
+	stepShare float64        // of our step that one of those is, if they differ
+
+	hasPartialSteps bool   // the trainer ends each epoch with a smaller step
+	warmupKey       string // the recipe's key for train.warmup
+	differences     []difference
 }
 
 // difference is a way in which the job is not the recipe's.

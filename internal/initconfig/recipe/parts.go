@@ -102,7 +102,9 @@ func allOr(targets []string, all string) []string {
 func (r *Recipe) carryQuantization(bits int, key string) {
 	switch {
 	case bits == 0:
-		if r.is(trainerkeys.LoRA) {
+		if r.is(trainerkeys.LoRA) && r.result != nil {
+			r.set("train.lora.base", "full", "the script's model is not quantized")
+		} else if r.is(trainerkeys.LoRA) {
 			r.carry("train.lora.base", "full", key)
 		}
 		return

@@ -67,6 +67,8 @@ func (r *Recipe) addFindings() {
 		isTool := slices.Contains([]string{"tools", "environment_factory", "rollout_func"}, f.Key)
 		switch {
 		case f.Key == "reward_funcs" && r.options.NamesRewards:
+		case f.Key == "merge_and_unload" && r.options.Model != "":
+			r.differs(f.Key, "--model takes the place of the merged model")
 		case isTool && r.options.NamesTools:
 			r.differs(f.Key, "the code that init was given takes its place")
 		case !f.Fatal && slices.Contains(r.options.Ignore, f.Key):

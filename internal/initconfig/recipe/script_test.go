@@ -148,6 +148,14 @@ func TestScriptsMatchTheirTrainers(t *testing.T) {
 	}
 }
 
+func TestScriptKeepsItsStepsOverPartialEpochs(t *testing.T) {
+	testtier.Full(t)
+	enterScripts(t, "1.20")
+	got, err := importScript(t, "python labels.py 13")
+	must(t, err)
+	wantImport(t, got, nil, "steps: 6 in the recipe, 6 here", "the next epoch's rows fill it")
+}
+
 // wantNoSecret searches what init has written.
 func wantNoSecret(t *testing.T, got imported) {
 	t.Helper()
@@ -350,7 +358,9 @@ func TestScriptsThatSaveNoJob(t *testing.T) {
 		{"cell_type": "code", "source": []string{"%%capture\n", "if True:\n", "    !touch shell \\\n", "      line\n", "%env A=b\n"}},
 		{"cell_type": "markdown", "source": "# Train"},
 		{"cell_type": "code", "source": "%%bash\ntouch shell"},
-		{"cell_type": "code", "source": "import os\nprint(os.environ['A'], 7\n% 4)\n1 / 0"},
+		{"cell_type": "code", "source": "try:\n    import kaggle_secrets\nexcept ImportError:\n    print('laptop')"},
+		{"cell_type": "code", "source": "from google.colab import drive, userdata\ndrive.mount('/content/drive')"},
+		{"cell_type": "code", "source": "print(userdata.get('A'), 7\n% 4)\n1 / 0"},
 	}}))
 	const noTrainer = "it ended without calling a Trainer's train()\nit ran on python 3."
 	for command, want := range map[string][2]string{
@@ -363,7 +373,7 @@ func TestScriptsThatSaveNoJob(t *testing.T) {
 		"A=b deepspeed --num_gpus 2 project/train.py --lr 1":       {noTrainer, "__main__ ['--local_rank=0', '--lr', '1'] 2 b"},
 		"exits.py":          {"it exited with 3"},
 		"python3 starts.py": {"starts.py:3: subprocess: the script starts a program", "harmless"},
-		"cells.ipynb":       {"it raised ZeroDivisionError", "b 3\n"},
+		"cells.ipynb":       {"it raised ZeroDivisionError", "laptop\nb 3\n"},
 	} {
 		var output strings.Builder
 		_, err := importCommand(t, command, initconfig.Options{Recipe: initconfig.RecipeOptions{Output: &output}})

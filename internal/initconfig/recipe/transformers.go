@@ -129,7 +129,7 @@ func (r *Recipe) carrySteps(epochs float64, steps, perEpoch int) {
 	j.steps = roundUp(epochs * float64(perEpoch))
 	isCountedOtherwise := false
 	if r.result != nil && r.result.Job.Steps > 0 {
-		isCountedOtherwise = j.steps != r.result.Job.Steps && !j.limit.packs
+		isCountedOtherwise = (j.steps != r.result.Job.Steps || j.hasPartialSteps && epochs > 1) && !j.limit.packs
 		j.steps = r.result.Job.Steps
 	}
 	_, givesEpochs := r.options.Set["train.epochs"]
@@ -184,7 +184,10 @@ func (r *Recipe) carryExampleBatch(b batch) func(rows int) int {
 		if dropsLast {
 			microBatches = rows / (b.perDevice * b.gpus)
 		}
-		if rows%b.size() != 0 {
+		r.job.hasPartialSteps = rows%b.size() != 0 && !dropsLast && !isOverridden && !r.job.limit.packs
+		if r.result != nil && r.job.hasPartialSteps && r.number("num_train_epochs") > 1 {
+			r.differs("", "%s ends each epoch with a smaller step, whereas here the next epoch's rows fill it", r.trainer.Name)
+		} else if rows%b.size() != 0 {
 			r.differs("", "%s ends each epoch with a step of its own, whereas here a step can span two epochs", r.trainer.Name)
 		}
 		return divideUp(microBatches, b.accumulation)
@@ -328,8 +331,10 @@ func (r *Recipe) carryWarmup() {
 }
 
 func (r *Recipe) carryBestStep() {
-	if r.hasHeldOut() {
-		r.carry("train.eval_first", r.flag("eval_on_start") || r.is(trainerkeys.GRPO), "eval_on_start")
+	if r.hasHeldOut() && r.is(trainerkeys.GRPO) {
+		r.set("train.eval_first", true, "GRPO always evaluates before step 1")
+	} else if r.hasHeldOut() {
+		r.carry("train.eval_first", r.flag("eval_on_start"), "eval_on_start")
 	}
 	if !r.flag("load_best_model_at_end") {
 		return

@@ -155,7 +155,7 @@ func (c Command) Run(ctx context.Context, output io.Writer) (_ *Result, err erro
 		return nil, err
 	}
 	cmd := c.process(ctx, start)
-	cmd.Stdout, cmd.Stderr = output, output
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, output, output
 	runErr := cmd.Run()
 	content, err := os.ReadFile(filepath.Join(dir, "result.json"))
 	switch {

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import ast
 import importlib.abc
+import linecache
 import os
 import re
 import shutil
@@ -86,6 +88,27 @@ class StandInFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
             return run
 
         vars(module).update(__getattr__=run.__getattr__, config=run.config, init=init, __version__="0")
+
+
+class NotebookFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
+    """Stands in for the modules of Colab and Kaggle where they are missing. Their secrets come from the environment."""
+
+    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
+        if not re.fullmatch(r"google(\.colab\b.*)?|kaggle_secrets", name):
+            return None
+        frame = next(frame for frame in origin.callers() if not frame.f_code.co_filename.startswith("<frozen"))
+        if origin.is_installed(origin.module_of(frame)):
+            return None
+        tree = ast.parse("".join(linecache.getlines(frame.f_code.co_filename)))
+        tries = (node for node in ast.walk(tree) if isinstance(node, ast.Try))
+        is_probe = any(node.lineno <= frame.f_lineno < node.handlers[0].lineno for node in tries if node.handlers)
+        return None if is_probe else ModuleSpec(name, self, is_package=True)  # the script has a branch for laptops
+
+    def exec_module(self, module: ModuleType) -> None:
+        secrets: Any = Stub()
+        secrets.get = secrets.get_secret = lambda name: os.environ.get(name, "")
+        if module.__name__ != "google":
+            vars(module).update(__getattr__=Stub().__getattr__, userdata=secrets, UserSecretsClient=lambda: secrets)
 
 
 def refuse_saving(*_: Any, **__: Any) -> None:
@@ -201,5 +224,6 @@ def watch_processes(event: str, args: tuple[Any, ...]) -> None:
 
 def install() -> None:
     sys.meta_path.insert(0, StandInFinder())
+    sys.meta_path.append(NotebookFinder())
     sys.addaudithook(watch_processes)
     wrap(shutil, "rmtree", remove_unless_weights)

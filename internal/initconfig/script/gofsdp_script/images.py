@@ -52,13 +52,16 @@ def process(original: Any, processor: Any, images: Any = None, *args: Any, **opt
 
 @after_import("transformers.image_processing_utils")
 def patch_processor(module: Any) -> None:
-    def initialize(original: Any, *args: Any, **options: Any) -> None:
+    def initialize(original: Any, processor: Any, *args: Any, **options: Any) -> None:
         if disable := getattr(sys.modules.get("datasets"), "disable_caching", None):
             disable()  # a cached map would not call the processor
-        original(*args, **options)
+        if type(processor) not in recorded:  # each class has its own preprocess
+            recorded.add(type(processor))
+            wrap(type(processor), "preprocess", process)
+        original(processor, *args, **options)
 
+    recorded: set[type] = set()
     wrap(module.BaseImageProcessor, "__init__", initialize)
-    wrap(module.BaseImageProcessor, "__call__", process)
 
 
 def attach(batch: Any, rows: list[dict[str, Any]], trainer: Any) -> None:
@@ -67,7 +70,7 @@ def attach(batch: Any, rows: list[dict[str, Any]], trainer: Any) -> None:
         return
     names = names_of(batch)
     if not all((DIRECTORY / f"{name}.png").exists() for name in names):
-        session.stop("pixel_values", "they are not the image processor's own output, so their images are unknown")
+        session.stop("pixel_values", "they are not the image processor's output; change the images before it instead")
     limits.update(json.loads((session.DIRECTORY / "limits.json").read_text()))
     pad = trainer.model.config.image_token_id
     for row in rows:

@@ -312,7 +312,8 @@ def check_reference(trainer: Any) -> None:
 
 
 def tokenizer_of(trainer: Any) -> Any:
-    held = [trainer.processing_class, getattr(trainer.data_collator, "tokenizer", None), *reversed(models.tokenizers)]
+    own = trainer.processing_class if hasattr(trainer, "processing_class") else trainer.tokenizer  # up to 4.45
+    held = [own, getattr(trainer.data_collator, "tokenizer", None), *reversed(models.tokenizers)]
     tokenizer = next((value for value in held if value is not None), None)
     if tokenizer is None:
         return None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import dataclasses
+import inspect
 import os
 import re
 from types import SimpleNamespace
@@ -141,7 +142,8 @@ def generate(_: Any, model: Any, inputs: Any = None, *args: Any, **options: Any)
 
 
 def resize(original: Any, model: Any, new_num_tokens: Any = None, pad_to_multiple_of: Any = None, **_: Any) -> Any:
-    embedding = original(model, new_num_tokens, pad_to_multiple_of, mean_resizing=False)
+    options = {"mean_resizing": False} if "mean_resizing" in inspect.signature(original).parameters else {}
+    embedding = original(model, new_num_tokens, pad_to_multiple_of, **options)
     embedding.register_forward_pre_hook(refuse_forward)
     if source := getattr(model, "gofsdp_source", None):
         source.resized = embedding.weight.shape[0]

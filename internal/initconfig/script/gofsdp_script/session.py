@@ -14,7 +14,7 @@ from . import origin
 
 DIRECTORY = Path(__file__).resolve().parent.parent
 ROWS = DIRECTORY / "rows"
-LIBRARIES = ("torch", "transformers", "trl", "peft", "accelerate", "datasets")
+LIBRARIES = ("torch", "transformers", "peft", "accelerate", "datasets")
 
 
 @dataclasses.dataclass
@@ -60,7 +60,7 @@ def finish(**result: Any) -> NoReturn:
     """Writes the result and exits at once, so that no finally block or exit handler saves or uploads anything."""
     result["refusals"] = [dataclasses.asdict(finding) for finding in refusals]
     result["differences"] = [dataclasses.asdict(finding) for finding in differences]
-    libraries = [*LIBRARIES, *sys.modules.keys() & {"unsloth"}]
+    libraries = [*LIBRARIES, *sys.modules.keys() & {"trl", "unsloth"}]
     result["versions"] = {name: version(name) for name in libraries} | {"python": sys.version.split()[0]}
     try:
         (DIRECTORY / "result.json").write_text(json.dumps(result), encoding="utf-8")

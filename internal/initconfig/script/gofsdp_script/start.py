@@ -47,7 +47,7 @@ def python_of(cell: str) -> str:
 def run_notebook(path: str) -> None:
     cells = json.loads(Path(path).read_text(encoding="utf-8-sig"))["cells"]
     sys.modules["__main__"] = main = ModuleType("__main__")
-    vars(main)["display"] = print
+    vars(main).update(display=print, get_ipython=guards.Stub())
     os.chdir(os.path.dirname(path) or ".")  # as Jupyter does
     for number, cell in enumerate(cells, 1):
         if cell["cell_type"] == "code":

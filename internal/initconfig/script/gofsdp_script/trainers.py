@@ -8,6 +8,7 @@ import enum
 import inspect
 import math
 import os
+import sys
 import traceback
 from typing import Any, NoReturn
 
@@ -143,6 +144,17 @@ def count_steps(trainer: Any) -> int:
     return int(math.ceil(args.num_train_epochs * max(len(loader) // args.gradient_accumulation_steps, 1)))
 
 
+def note_sampling(trainer: Any) -> None:
+    """Since 4.50, transformers 4 replaces the sampling settings that have their defaults with the model's."""
+    if "unsloth" in sys.modules or trainer.args.gofsdp_asked.get("use_vllm"):
+        return
+    if session.version("transformers").startswith("4.") and (asked := getattr(trainer, "generation_config", None)):
+        used, _ = inspection.base_of(trainer.model)._prepare_generation_config(asked)
+        for name in ("temperature", "top_p"):
+            if (value := getattr(used, name)) != getattr(asked, name):
+                session.differ(name, f"transformers 4 samples with {value} instead, from generation_config.json")
+
+
 def describe_job(trainer: Any, resumes: bool) -> dict[str, Any]:
     name = next(cls.__name__ for cls in type(trainer).__mro__ if origin.is_known(cls.__module__))
     name = "SFTTrainer" if name == "UnslothTrainer" else name.removeprefix("Unsloth")
@@ -177,6 +189,7 @@ def describe_job(trainer: Any, resumes: bool) -> dict[str, Any]:
     }
     rows.check_replies(tokenizer, job["rows"]["train"])
     if objective == "grpo":
+        note_sampling(trainer)
         job |= rewards.write(trainer.reward_funcs)
     return job
 

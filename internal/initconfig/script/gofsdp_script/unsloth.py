@@ -57,7 +57,7 @@ def patch_weight_files(module: Any) -> None:
 
 @after_import("unsloth_zoo.gradient_checkpointing")
 def patch_offloading(module: Any) -> None:
-    wrap(module, "initialize_unsloth_gradient_checkpointing", skip)  # it allocates pinned buffers and streams
+    wrap(module, "patch_unsloth_smart_gradient_checkpointing", skip)  # it allocates pinned buffers and streams
 
 
 @after_import("unsloth_zoo.tokenizer_utils")

@@ -12,7 +12,7 @@ model.model.visual.blocks.requires_grad_(False)
 
 
 def collate(rows):
-    pixels = processor([Image.open(row["images"][0]) for row in rows], return_tensors="pt")
+    pixels = processor.preprocess([Image.open(row["images"][0]) for row in rows], return_tensors="pt")
     pads = ["<|image_pad|>" * int(grid.prod() // 4) for grid in pixels["image_grid_thw"]]
     texts = [
         f"<|vision_start|>{pad}<|vision_end|>{row['messages'][1]['content']}<|im_end|>"

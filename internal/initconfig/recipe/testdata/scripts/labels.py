@@ -1,6 +1,7 @@
 """Trainer with its own labels, accumulation over uneven rows, and frozen parts."""
 
 import json
+import sys
 
 import torch
 from transformers import AutoModelForCausalLM, AutoTokenizer, DataCollatorForSeq2Seq, Trainer, TrainingArguments
@@ -17,6 +18,7 @@ def encode(line):
     return {"input_ids": prompt + answer, "labels": [-100] * len(prompt) + answer}
 
 
-arguments = TrainingArguments("out", per_device_train_batch_size=1, gradient_accumulation_steps=14, report_to="none")
+size = int(sys.argv[1]) if sys.argv[1:] else 14
+arguments = TrainingArguments("out", per_device_train_batch_size=1, gradient_accumulation_steps=size, report_to="none")
 rows = [encode(line) for line in open("data/uneven/train.jsonl")]
 Trainer(model, arguments, DataCollatorForSeq2Seq(tokenizer), rows).train()
