@@ -249,7 +249,8 @@ func (m Model) writeQuantization(p *page) {
 	p.paragraph("## Quantized GGUF")
 	p.paragraph("With 8-bit weights, the file has about half the size. Once the server works, stop it, replace the file, and start it as above:")
 	p.code("sh", m.conversion("q8_0"))
-	p.paragraph("For 4-bit weights, run `llama-quantize tuned.gguf small.gguf Q4_K_M` on the bf16 file, and rename `small.gguf` to `tuned.gguf`.")
+	p.paragraph("For 4-bit weights, start from a bf16 file, because `llama-quantize` rejects one that is already quantized:")
+	p.code("sh", m.conversion("bf16"), "llama-quantize tuned.gguf small.gguf Q4_K_M && mv small.gguf tuned.gguf")
 	if m.Data.Serving.Agent.Function || m.Episodes {
 		p.paragraph("Quantizing changes some replies, and can undo a small fine-tune. Repeat the check above.")
 		return
