@@ -40,6 +40,9 @@ func (x Export) Merged(base ReadFunc, afterRead func() error) hf.Export {
 	return merged
 }
 
+// updatePieceLen gives each core dozens of rows at once, since it reads all of A for each piece.
+const updatePieceLen = 4 * floats.PieceLen
+
 // Merge returns the weights of base with an adapter added in float32: W + Scale·BA, and the
 // trained token rows in place of the base's. With spec.NF4, W is the dequantized matrix,
 // which is what the adapter was trained on. It reads only the ranges that it is asked for.
@@ -61,7 +64,9 @@ func Merge(base ReadFunc, cfg model.Config, spec *model.AdapterSpec, tensors Ten
 		}
 		switch m, adapted := modules[param]; {
 		case adapted:
-			floats.InPieces(len(dst), func(begin, end int) { addUpdate(dst[begin:end], first+begin, m, tensors[m.A()], tensors[m.B()]) })
+			floats.InPiecesOf(updatePieceLen, len(dst), func(begin, end int) {
+				addUpdate(dst[begin:end], first+begin, m, tensors[m.A()], tensors[m.B()])
+			})
 		case param == model.EmbedName:
 			replaceRows(dst, first, spec.EmbedRows, tensors[model.EmbedRowsName])
 		case param == cfg.HeadName():

@@ -213,12 +213,12 @@ INLINE void combine_bytes(uint8_t *restrict dst, const uint8_t *src, size_t n, c
 DISPATCH(combine_bytes, (uint8_t * dst, const uint8_t *src, size_t n, const int32_t *weights, size_t count, int bits),
          (dst, src, n, weights, count, bits))
 
-// add_tile adds to 16 columns of height rows. Each load of a then serves all rows.
+// add_tile adds to 16 columns of height rows. a has those 16 columns only, and each load of it serves all rows.
 INLINE void add_tile(float *restrict dst, size_t stride, int height, float scale, const float *b, const float *a, size_t rank) {
   f32x8 sums[4][2] = {{{0}}}, left, right;
   for (size_t k = 0; k < rank; k++) {
-    memcpy(&left, a + k * stride, sizeof left);
-    memcpy(&right, a + k * stride + 8, sizeof right);
+    memcpy(&left, a + 16 * k, sizeof left);
+    memcpy(&right, a + 16 * k + 8, sizeof right);
     for (int y = 0; y < height; y++) {
       sums[y][0] += b[y * rank + k] * left;
       sums[y][1] += b[y * rank + k] * right;
@@ -235,12 +235,14 @@ INLINE void add_tile(float *restrict dst, size_t stride, int height, float scale
 }
 
 INLINE void add_product(float *restrict dst, size_t rows, size_t columns, size_t stride, float scale, const float *b, const float *a,
-                        size_t rank) {
+                        size_t rank, float *restrict panel) {
   size_t x = 0;
   for (; x + 16 <= columns; x += 16) {
+    // In place, the rows of a would evict each other from the cache, since their stride is often a multiple of 4 KiB.
+    for (size_t k = 0; k < rank; k++) memcpy(panel + 16 * k, a + k * stride + x, 16 * sizeof *a);
     size_t y = 0;
-    for (; y + 4 <= rows; y += 4) add_tile(dst + y * stride + x, stride, 4, scale, b + y * rank, a + x, rank);
-    for (; y < rows; y++) add_tile(dst + y * stride + x, stride, 1, scale, b + y * rank, a + x, rank);
+    for (; y + 4 <= rows; y += 4) add_tile(dst + y * stride + x, stride, 4, scale, b + y * rank, panel, rank);
+    for (; y < rows; y++) add_tile(dst + y * stride + x, stride, 1, scale, b + y * rank, panel, rank);
   }
   for (; x < columns; x++) {
     for (size_t y = 0; y < rows; y++) {
@@ -250,8 +252,9 @@ INLINE void add_product(float *restrict dst, size_t rows, size_t columns, size_t
     }
   }
 }
-DISPATCH(add_product, (float *dst, size_t rows, size_t columns, size_t stride, float scale, const float *b, const float *a, size_t rank),
-         (dst, rows, columns, stride, scale, b, a, rank))
+DISPATCH(add_product,
+         (float *dst, size_t rows, size_t columns, size_t stride, float scale, const float *b, const float *a, size_t rank, float *panel),
+         (dst, rows, columns, stride, scale, b, a, rank, panel))
 
 INLINE void round_stochastically(uint8_t *restrict dst, const float *src, size_t n, uint64_t key) {
   for (size_t i = 0; i < n; i++) {

@@ -85,8 +85,10 @@ func CombineBytes(dst, src []byte, weights []int32, bits uint) {
 // AddProduct adds scale × b × a to that many rows and columns of dst. b has rank columns, and the rows of dst and of a
 // are stride apart. Each sum is in the order of the rank.
 func AddProduct(dst []float32, rows, columns, stride int, scale float32, b, a []float32, rank int) {
+	panel := make([]float32, 16*rank)
 	C.simd_add_product(avx2, first[C.float](dst, (rows-1)*stride+columns), C.size_t(rows), C.size_t(columns), C.size_t(stride),
-		C.float(scale), first[C.float](b, rows*rank), first[C.float](a, (rank-1)*stride+columns), C.size_t(rank))
+		C.float(scale), first[C.float](b, rows*rank), first[C.float](a, (rank-1)*stride+columns), C.size_t(rank),
+		first[C.float](panel, 16*rank))
 }
 
 // RoundStochastically writes device.StochasticBF16 of each src[i], with device.RandomAt(key, i), to dst.

@@ -11,5 +11,5 @@ void simd_resize_rows(int avx2, uint8_t *dst, size_t outputs, const uint8_t *src
                       const int32_t *count, const int32_t *weights, size_t stride, int bits, int32_t *scratch);
 void simd_combine_bytes(int avx2, uint8_t *dst, const uint8_t *src, size_t n, const int32_t *weights, size_t count, int bits);
 void simd_add_product(int avx2, float *dst, size_t rows, size_t columns, size_t stride, float scale, const float *b, const float *a,
-                      size_t rank);
+                      size_t rank, float *panel);
 void simd_round_stochastically(int avx2, uint8_t *dst, const float *src, size_t n, uint64_t key);
