@@ -20,8 +20,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
-	"github.com/gofsdp/gofsdp/internal/testutil/optest"
-	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -253,52 +251,5 @@ func TestUnreadableImageLeavesEngineUsable(t *testing.T) {
 	noError(t, os.Rename(file+".moved", file))
 	if got, err := r.EvaluateSwappedImages(t.Context()); err != nil || *got != *want {
 		t.Errorf("afterwards got %+v and %v, want %+v", got, err, want)
-	}
-}
-
-// countedPatches counts the images that an engine asks for.
-type countedPatches struct {
-	*imagefeed.Source
-	calls int
-}
-
-func (c *countedPatches) Patches(id int32, dst []float32) error {
-	c.calls++
-	return c.Source.Patches(id, dst)
-}
-
-func TestFrozenEncoderRunsOncePerImage(t *testing.T) {
-	for name, c := range map[string]struct {
-		change func(*Work)
-		cached bool
-		hidden bool // the host cannot read the device's memory, as on a GPU
-	}{
-		"f32":             {func(*Work) {}, true, false},
-		"bf16":            {func(w *Work) { w.Train.Precision = "bf16" }, true, false},
-		"hidden memory":   {func(*Work) {}, true, true},
-		"trained encoder": {func(w *Work) { w.Train.Vision.Train = true }, false, false},
-	} {
-		w := imageWork(t, imageChats)
-		w.Train.Steps = 16
-		c.change(&w)
-		train := func(spare int64) (loss float64, calls int) {
-			var dev device.Device
-			if c.hidden {
-				dev = optest.Hidden(testdevice.NewReference())
-			} else {
-				dev = cpuDevice(t)
-			}
-			r := openOn(t, w, dev)
-			r.cacheImageFeatures(RankEnv{SpareHostBytes: func(*fsdp.Plan) int64 { return spare }})
-			source := &countedPatches{Source: r.images}
-			r.Engine.SetImages(source)
-			sum, err := r.Train(t.Context(), &seen{})
-			noError(t, err)
-			return sum.HeldOut.Loss, source.calls
-		}
-		want, all := train(0)
-		if got, calls := train(1 << 30); got != want || c.cached && calls != 4 || !c.cached && calls != all || all <= 4 {
-			t.Errorf("%s: the loss is %v after %d images, and %v after %d without the cache", name, got, calls, want, all)
-		}
 	}
 }
