@@ -138,10 +138,13 @@ func (i *imported) writeRows(force bool) error {
 	dir := i.RowsDir
 	if hfcache.Exists(dir) {
 		entries, err := os.ReadDir(dir)
-		if err != nil || slices.ContainsFunc(entries, func(e os.DirEntry) bool {
+		foreign := slices.IndexFunc(entries, func(e os.DirEntry) bool {
 			return !slices.Contains([]string{script.TrainFile, script.ValidationFile, script.ImageFolder}, e.Name())
-		}) {
-			return fmt.Errorf("%s exists already, and init did not write it; name another config", dir)
+		})
+		if err != nil {
+			return fmt.Errorf("%w; name another config", err)
+		} else if foreign >= 0 {
+			return fmt.Errorf("%s has %s, and init did not write it; move that, or name another config", dir, entries[foreign].Name())
 		} else if !force {
 			return fmt.Errorf("%s exists already; name another config, or add --force", dir)
 		}

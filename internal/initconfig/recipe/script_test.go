@@ -148,12 +148,18 @@ func TestScriptsMatchTheirTrainers(t *testing.T) {
 	}
 }
 
-func TestScriptKeepsItsStepsOverPartialEpochs(t *testing.T) {
+func TestScriptReportsPartialEpochsAndSkippedCommands(t *testing.T) {
 	testtier.Full(t)
 	enterScripts(t, "1.20")
-	got, err := importScript(t, "python labels.py 13")
+	writeFile(t, "cells.ipynb", toJSON(object{"cells": []object{
+		{"cell_type": "code", "source": "!pip install trl\n!head -9 all.jsonl > few.jsonl\nimport labels"},
+	}}))
+	got, err := importScript(t, "cells.ipynb 13")
 	must(t, err)
-	wantImport(t, got, nil, "steps: 6 in the recipe, 6 here", "the next epoch's rows fill it")
+	wantImport(t, got, nil, "steps: 6 in the recipe, 6 here", "the next epoch's rows fill it", "command at cells.ipynb[1]:2 did not run")
+	if strings.Contains(got.report, "cells.ipynb[1]:1") {
+		t.Error("the report names the line with pip")
+	}
 }
 
 // wantNoSecret searches what init has written.
@@ -331,6 +337,14 @@ func TestScriptWithImagesTrainsGRPO(t *testing.T) {
 	}
 }
 
+func TestScriptThatTrainsImageTokensIsRefused(t *testing.T) {
+	testtier.Full(t)
+	enterScripts(t, "1.20")
+	if _, err := importScript(t, "python images.py --all-labels"); !strings.Contains(fmt.Sprint(err), "--ignore image_tokens") {
+		t.Errorf("want a refusal of image_tokens, got: %v", err)
+	}
+}
+
 func TestScriptMustNotWriteRepliesOrCredentials(t *testing.T) {
 	testtier.Full(t)
 	enterScripts(t, "1.20")
@@ -356,6 +370,8 @@ func TestScriptsThatSaveNoJob(t *testing.T) {
 	writeFile(t, "starts.py", "import os\nos.system('echo harmless')\nos.system('cd project && torchrun train.py')\n")
 	writeFile(t, "cells.ipynb", toJSON(object{"cells": []object{
 		{"cell_type": "code", "source": []string{"%%capture\n", "if True:\n", "    !touch shell \\\n", "      line\n", "%env A=b\n"}},
+		{"cell_type": "code", "source": "%%writefile written.py\nprint('from a cell')"},
+		{"cell_type": "code", "source": "import written"},
 		{"cell_type": "markdown", "source": "# Train"},
 		{"cell_type": "code", "source": "%%bash\ntouch shell"},
 		{"cell_type": "code", "source": "try:\n    import kaggle_secrets\nexcept ImportError:\n    print('laptop')"},
@@ -373,7 +389,7 @@ func TestScriptsThatSaveNoJob(t *testing.T) {
 		"A=b deepspeed --num_gpus 2 project/train.py --lr 1":       {noTrainer, "__main__ ['--local_rank=0', '--lr', '1'] 2 b"},
 		"exits.py":          {"it exited with 3"},
 		"python3 starts.py": {"starts.py:3: subprocess: the script starts a program", "harmless"},
-		"cells.ipynb":       {"it raised ZeroDivisionError", "laptop\nb 3\n"},
+		"cells.ipynb":       {"it raised ZeroDivisionError", "from a cell\nlaptop\nb 3\n"},
 	} {
 		var output strings.Builder
 		_, err := importCommand(t, command, initconfig.Options{Recipe: initconfig.RecipeOptions{Output: &output}})

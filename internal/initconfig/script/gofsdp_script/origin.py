@@ -93,7 +93,7 @@ def foreign_function(value: Any) -> Any:
     """Returns the function from outside the known libraries that a callable runs, or None."""
     for _ in range(16):  # wrappers
         if hasattr(value, "__globals__") and not is_known(value.__globals__.get("__name__", "")):
-            return value
+            return None if value.__code__.co_filename.startswith("<unsloth") else value  # it compiles methods from text
         wrapped = (getattr(value, name, None) for name in ("__func__", "__wrapped__", "func", "fget"))
         value = next((inner for inner in wrapped if inner is not None), None)
         if value is None:

@@ -26,6 +26,21 @@ SECRET_NAME = re.compile(r"(^|_)(token|secret|password|passwd|key|credentials?)$
 SECRET_VALUE = re.compile(r"(?=.*\d)[\w.+/=-]{16,}")
 SECRET_FORMAT = re.compile(r"\b(sk-[\w-]{16,}|hf_[A-Za-z0-9]{30,}|A[KS]IA[A-Z0-9]{16})|Bearer [\w.+/=-]{16,}")
 Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
+script_variables: set[str] = set()  # of the environment, that the script has set
+# Those that configure the trainer's libraries, and so not a reward.
+LIBRARY_VARIABLE = re.compile(
+    r"(CUDA|(PY)?TORCH\w*|NCCL|HF|TRANSFORMERS|TOKENIZERS|ACCELERATE|WANDB|SWANLAB|UNSLOTH|VLLM|OMP|MASTER)_\w+"
+)
+
+
+def install() -> None:
+    def record(event: str, args: tuple[Any, ...]) -> None:
+        if event == "os.putenv" and origin.called_by_script(
+            through=("os", "collections", "_collections_abc", "dotenv")
+        ):
+            script_variables.add(os.fsdecode(args[0]))
+
+    sys.addaudithook(record)
 
 
 class Unwritable(Exception):
@@ -286,6 +301,19 @@ class Writer:
             self.statements.append(ast.unparse(node))
         if wrapped := getattr(function, "__wrapped__", None):  # it has the signature
             self.statements.append(f"{name}.__wrapped__ = {self.express(name, wrapped)}")
+        for attribute, value in vars(function).items():
+            if not attribute.startswith("__"):
+                self.statements.append(f"{name}.{attribute} = {self.express(attribute, value)}")
+
+    def set_environment(self) -> None:
+        """Sets the script's variables that the rewards name. Any other may be a secret, so it is only reported."""
+        source = self.source()
+        for name in sorted(script_variables & os.environ.keys()):
+            value, is_named = os.environ[name], repr(name) in source
+            if is_named and not SECRET_NAME.search(name) and not SECRET_FORMAT.search(value):
+                self.statements.insert(0, f"{self.module('os')}.environ[{name!r}] = {value!r}")
+            elif is_named or not LIBRARY_VARIABLE.fullmatch(name):
+                session.differ("reward_funcs", f"the script sets {name}; if they need it, set it on every node")
 
     def define_class(self, name: str, cls: type) -> None:
         bases = ", ".join(self.express(name, base) for base in cls.__bases__ if base is not object)
@@ -336,6 +364,7 @@ def write(functions: list[Any]) -> dict[str, Any]:
         except Unwritable as error:
             text = f"{hint} cannot be saved: {error}; put the rewards in a file, and name them with --reward"
             session.refuse("reward_funcs", text, origin.place_of(own) if own else "", fatal=True)
+    writer.set_environment()
     source = writer.source()
     written = [found | {"text": text} for text, found in strings.items() if text in source]
     return {"rewards": names, "reward_source": source, "reward_strings": written}

@@ -12,16 +12,29 @@ import traceback
 from pathlib import Path
 from types import ModuleType
 
-from . import devices, guards, models, patching, session, trainers, unsloth  # noqa: F401 (importing registers their patches)
+from . import devices, guards, models, origin, patching, rewards, session, trainers, unsloth  # noqa: F401 (they patch)
 
 MAGIC = re.compile(r"(\s*)(?:\w+\s*=\s*(?=!))?(!(?!=)|%(?=[A-Za-z%]))(.*)")
 RUNNING_CELL_MAGICS = ("%%capture", "%%time")
+# The shell lines and magics that make no file which a later cell could read.
+HARMLESS_LINE = re.compile(
+    r"%.*|(capture|timeit|time|matplotlib|load_ext|autoreload|tensorboard|config|(uv |python3? -m )?pip3?|conda|apt(-get)?"
+    r"|nvidia-smi|nvcc)\b.*|(ls|pwd|echo|cat|head|tail|wc|df|du|free|which)\b[^>|]*"
+)
+NOTE_SKIPPED = "__import__('gofsdp_script.start').start.note_skipped()"
+
+
+def note_skipped() -> None:
+    session.differ("", f"the shell command at {origin.current_place()} did not run, so its files may be outdated")
 
 
 def python_of(cell: str) -> str:
-    """Returns a cell without its magics and shell lines, except %env and %cd. The lines keep their numbers."""
+    """Returns a cell without its magics and shell lines, except %env, %cd and %%writefile. Lines keep their numbers."""
+    if written := re.match(r"\s*%%writefile +(-a +|--append +)?(.+)\n", cell):
+        path, text = written[2].strip().strip("'\""), cell[written.end() :].removesuffix("\n") + "\n"
+        return f"with open({path!r}, {'a' if written[1] else 'w'!r}, encoding='utf-8') as _: _.write({text!r})"
     if cell.lstrip().startswith("%%") and not cell.lstrip().startswith(RUNNING_CELL_MAGICS):
-        return ""
+        return NOTE_SKIPPED
     try:
         compile(cell, "", "exec")
         return cell
@@ -39,7 +52,7 @@ def python_of(cell: str) -> str:
         elif magic[2] == "%" and magic[3].startswith("cd "):
             lines.append(f"{magic[1]}__import__('os').chdir({magic[3][3:].strip()!r})")
         else:
-            lines.append(magic[1] + "pass")
+            lines.append(magic[1] + ("pass" if HARMLESS_LINE.fullmatch(magic[3].strip()) else NOTE_SKIPPED))
         is_continued = (is_continued or magic is not None) and line.endswith("\\")
     return "\n".join(lines) + "\n"
 
@@ -73,6 +86,7 @@ def main() -> None:
     kind, sys.argv = sys.argv[1], sys.argv[2:]
     sys.dont_write_bytecode = True
     guards.install()
+    rewards.install()
     unsloth.install()
     patching.install()
     try:

@@ -18,6 +18,7 @@ parser.add_argument("--hf_token", default="hf_" + "planted0" * 5)
 options = parser.parse_args()
 NUMBER = re.compile(r"\d+(/\d+)?")
 KEY = os.environ["JUDGE_API_KEY"]
+os.environ["REPEAT_COST"] = "3"
 calls = 0
 
 
@@ -49,7 +50,11 @@ def shorter_than(limit):
 
 
 def repeats(completions, scale, **kwargs):
-    return [-scale * max(Counter(helpers.text_of(c) + " ").values()) for c in completions]
+    cost = scale * repeats.weight * int(os.environ.get("REPEAT_COST", "1"))
+    return [-cost * max(Counter(helpers.text_of(c) + " ").values()) for c in completions]
+
+
+repeats.weight = 2
 
 
 @dataclasses.dataclass

@@ -1,6 +1,7 @@
 """Trainer on images, with a collator that calls the processor."""
 
 import json
+import sys
 
 from PIL import Image
 from transformers import AutoImageProcessor, AutoModelForImageTextToText, AutoTokenizer, Trainer, TrainingArguments
@@ -21,6 +22,8 @@ def collate(rows):
     batch = tokenizer(texts, padding=True, padding_side="right", return_tensors="pt")
     is_image = batch["input_ids"] == model.config.image_token_id
     labels = batch["input_ids"].masked_fill(is_image | (batch["attention_mask"] == 0), -100)
+    if "--all-labels" in sys.argv:
+        labels[is_image] = model.config.image_token_id
     return {**batch, **pixels, "labels": labels, "mm_token_type_ids": is_image.int()}
 
 
