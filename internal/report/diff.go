@@ -60,6 +60,8 @@ func Compare(a, b *Report, defaults Defaults) *Diff {
 		}
 		c := ResultChange{Name: result.Name, A: a.result(result.Name), B: b.result(result.Name)}
 		switch {
+		case d.Scores.PairedRows > 0 && a.run.Task != nil && c.Name == a.run.taskResults()[0].Name: // the headline has one verdict
+			c.Verdict = "see the paired difference"
 		case c.A == nil || c.B == nil || slices.Contains(incomparable, c.Name):
 			c.Verdict = "not comparable"
 		case c.A.Value == c.B.Value:
@@ -170,7 +172,9 @@ func (d *Diff) checkWorkloads(a, b *run) (incomparable []string) {
 		warn(lossesDiffer, "training loss", "held-out loss")
 	}
 	if named(d.Inputs, "task fingerprint") != nil {
-		warn(tasksDiffer)
+		if d.Scores.PairedRows == 0 {
+			warn(tasksDiffer)
+		}
 		d.Warnings = append(d.Warnings, d.Scores.limits...)
 		for _, result := range a.taskResults() {
 			incomparable = append(incomparable, result.Name)
