@@ -17,7 +17,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
@@ -167,7 +166,7 @@ func (b *builder) write(ctx context.Context, f *os.File) error {
 		return err
 	}
 	if rejected != nil {
-		progress.Log(ctx, b.corpus.log)("data: skipping rows such as %v", rejected)
+		b.notes.Rejected = rejected.Error()
 	}
 	_, err = tokens.Write(make([]byte, h.indexAt()-headerSize-int64(h.tokens)*int64(b.width)))
 	if err := cmp.Or(err, index.Flush()); err != nil {

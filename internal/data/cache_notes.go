@@ -21,7 +21,8 @@ type notes struct {
 	StopTokens []int32
 	Omitted    omittedParts
 
-	SkippedImages bool `json:",omitzero"` // see ImageTable.skippedImages
+	Rejected      string `json:",omitzero"` // why one of the skipped rows could not be tokenized
+	SkippedImages bool   `json:",omitzero"` // see ImageTable.skippedImages
 }
 
 const notesFormat = 3

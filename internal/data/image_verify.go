@@ -73,3 +73,14 @@ func (t *ImageTable) skippedImages() bool { return t != nil && t.sample != nil &
 func (t *ImageTable) canReuse(skippedImages bool) bool {
 	return !skippedImages || t != nil && t.sample != nil
 }
+
+// BadRowNotes names a row that was skipped during tokenizing, as one with a damaged image is, and says if others may have been missed.
+func (d *Data) BadRowNotes() (notes []string) {
+	if rejected := d.found().Rejected; rejected != "" {
+		notes = append(notes, "skipping rows such as "+rejected)
+	}
+	if d.found().SkippedImages {
+		notes = append(notes, "only a sample of the images was checked for damage; the run checks all")
+	}
+	return notes
+}

@@ -61,6 +61,9 @@ type findings struct {
 	Sources      []SourceStats
 	ScanFile     string // its name in the cache, or ""
 
+	Rejected      string // see notes
+	SkippedImages bool
+
 	Excluded bitset          // stored documents or prompts; see exclusions
 	Rows     rowcount.Counts // complete only for prompts; see Data.Rows
 
@@ -233,6 +236,9 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if n := docs.dropped.count; n > 0 {
 		c.log("data: the tokenizer has no token for %s of the data, such as 0x%02x, and drops them", text.Count(n, "byte"), docs.dropped.example)
 	}
+	for _, note := range d.BadRowNotes() {
+		c.log("data: %s", note)
+	}
 	d.Tokenizer, d.trained, d.findings.ChatTemplate, d.Images = t, trained, chatTemplate, docs.images
 	d.keepUsedImages()
 	return d, nil
@@ -262,6 +268,7 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 		return nil, errors.Join(err, d.Close())
 	}
 	d.findings.Requests = docs.requests
+	d.findings.Rejected, d.findings.SkippedImages = b.notes.Rejected, b.notes.SkippedImages
 	d.findings.ScanFile = docs.scanFile
 	d.findings.Excluded, d.findings.Rows = docs.excluded.rows, docs.account
 	d.Stats.Incomplete = b.notes.Omitted.Chats

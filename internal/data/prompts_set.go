@@ -61,6 +61,7 @@ func (c cache) preparePrompts(ctx context.Context, docs *corpus, t *tokenizer.To
 		modes = stored.notes.RowModes
 	}
 	d.findings = &findings{ThinkingOn: modes[chat.ThinkingOn], ThinkingOff: modes[chat.ThinkingOff], Requests: stored.notes.Requests}
+	d.findings.SkippedImages = stored.notes.SkippedImages
 	b := builder{corpus: docs}
 	var stops []int32
 	if stored.notes.HasChats {

@@ -15,6 +15,9 @@ import (
 func (r *Report) readRunSize(ctx context.Context) {
 	reading := r.readData(ctx)
 	r.size, r.decoding = reading.volume.Size, reading.volume.Decoding
+	for _, note := range reading.volume.BadRowNotes {
+		r.notes = append(r.notes, "Data: "+note)
+	}
 	if r.size.Steps == 0 && errors.As(reading.err, new(*fs.PathError)) {
 		r.notes = append(r.notes, fmt.Sprintf("The data was not read: %v", reading.err))
 	}

@@ -2,7 +2,10 @@ package pixels
 
 import (
 	"bytes"
+	"compress/zlib"
 	"encoding/binary"
+	"encoding/hex"
+	"io"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
@@ -113,6 +116,7 @@ func jpegMetadata(file []byte) (exif, xmp []byte) {
 
 func pngMetadata(file []byte) (exif, xmp []byte) {
 	const framing = 12 // length, type and checksum
+	var profile []byte
 	for rest := file[8:]; len(rest) >= framing; {
 		size := int64(binary.BigEndian.Uint32(rest))
 		if size > int64(len(rest)-framing) {
@@ -123,10 +127,36 @@ func pngMetadata(file []byte) (exif, xmp []byte) {
 			exif = body
 		} else if hasAt(rest, 4, "iTXtXML:com.adobe.xmp") {
 			xmp = body
+		} else if hasAt(body, 0, rawProfileKey) {
+			profile = rest[4 : 8+size]
 		}
 		rest = rest[framing+size:]
 	}
+	if exif == nil {
+		exif = decodeRawProfile(profile)
+	}
 	return exif, xmp
+}
+
+// rawProfileKey begins the text chunk in which ImageMagick, GIMP and exiv2 store EXIF.
+const rawProfileKey = "Raw profile type exif\x00"
+
+// decodeRawProfile returns the EXIF in such a chunk, which is given with its type. It returns nil for any other.
+func decodeRawProfile(chunk []byte) []byte {
+	const maxText = 1 << 20
+	text, isPlain := bytes.CutPrefix(chunk, []byte("tEXt"+rawProfileKey))
+	if compressed, ok := bytes.CutPrefix(chunk, []byte("zTXt"+rawProfileKey+"\x00")); ok {
+		r, err := zlib.NewReader(bytes.NewReader(compressed))
+		if err != nil {
+			return nil
+		}
+		text, _ = io.ReadAll(io.LimitReader(r, maxText)) // the orientation is near the start
+	} else if !isPlain {
+		return nil
+	}
+	words := bytes.Fields(text[:min(len(text), maxText)]) // the type, the length, and lines of hex digits
+	exif, _ := hex.AppendDecode(nil, bytes.Join(words[min(2, len(words)):], nil))
+	return exif
 }
 
 func webpMetadata(file []byte) (exif, xmp []byte) {

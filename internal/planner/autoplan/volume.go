@@ -57,6 +57,7 @@ type Volume struct {
 	Measured    bool        // false if the sizes are assumed
 	Sampled     bool        // they are estimated from a sample of the data
 	Decoding    imagefeed.Decoding
+	BadRowNotes []string // see data.Data.BadRowNotes
 	Text        TextSize
 	Size        runsize.Size
 }
@@ -233,6 +234,7 @@ func MeasureVolume(ctx context.Context, cfg config.Config, d *data.Data) Volume 
 	}
 	scale := sample.ScaleOf(ctx)
 	v.Text = measureText(d, scale)
+	v.BadRowNotes = d.BadRowNotes()
 	v.Decoding = imagefeed.MeasureDecoding(d.Images)
 	if scale.Sampled() {
 		v.scaleUp(cfg.Train, d, scale)
