@@ -172,8 +172,17 @@ func completeSurvey(rec *record.Run, tok *tokenizer.Tokenizer, template *chat.Te
 	matchesExactly := task != nil && task.Metric == "exact_match" && (task.Graded == nil || task.Graded.Metric != score.ChrF)
 	if matchesExactly && !IsGreedy(s) {
 		s.Answers = ExactAnswers
+	} else if reproducesText(task) && !IsGreedy(s) {
+		s.Answers = "largely fixed by their prompts"
 	}
 	return s
+}
+
+// reproducesText reports whether the greedy replies are so close to the expected text that a row has one right answer,
+// as in extraction. Sampling then only adds errors. Summaries and chat stay far below this score.
+func reproducesText(task *record.Task) bool {
+	const minChrF = 70
+	return task != nil && task.Graded != nil && task.Graded.Metric == score.ChrF && task.Graded.Value >= minChrF
 }
 
 // hasAddedWords reports whether tok has added tokens other than tags, as the export of an earlier run may.

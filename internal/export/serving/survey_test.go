@@ -13,9 +13,11 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
@@ -155,6 +157,17 @@ func TestExampleRequestRendersTrainedPromptInTransformers(t *testing.T) {
 	for i, x := range examples {
 		if rendered[i].Str != x.trained {
 			t.Errorf("%s, %s:\nserved  %q\ntrained %q", filepath.Base(x.Template), x.kind, rendered[i].Str, x.trained)
+		}
+	}
+}
+
+func TestReproducedTextIsServedGreedily(t *testing.T) {
+	for chrF, want := range map[float64]bool{35: false, 92.9: true} {
+		var rec record.Run
+		rec.Data.Serving.Answers = string(score.Text)
+		rec.Task = &record.Task{Metric: "exact_match", Graded: &record.GradedScore{Metric: score.ChrF, Value: chrF}}
+		if got := IsGreedy(completeSurvey(&rec, nil, nil, usage.Record{})); got != want {
+			t.Errorf("at a chrF of %v, greedy is %t", chrF, got)
 		}
 	}
 }
