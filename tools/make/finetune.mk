@@ -56,7 +56,8 @@ motion.needs = $(videos.needs)
 motion.path = $(videos.path)
 pages.needs = .cache/smollm2/ready
 pages.args = .cache/smollm2
-waits.needs = .venv/trl/ready .venv/pixels/ready .cache/smollm2/ready
+waits.needs = .venv/trl/ready .venv/pixels/ready .cache/smollm2/ready $(BANKING77) $(GSM8K)
+waits.args = $(DATA)
 waits.path = $(TRL):$(PIXELS)
 SCRIPTS := agents boxes digits episodes generation grpo int8 losses motion pages quality videos waits
 
