@@ -24,6 +24,7 @@ func servingSection(settings map[string]string, r *record.Run) string {
 	if d.Serving == (record.Serving{}) && d.EnableThinking == "" && settings["data.system"] == "" && !hasPromptFormat(settings) {
 		return ""
 	}
+	d.Serving = serving.WithScoredAnswers(d.Serving, r.Task)
 	out := servingHeading + "\nScores of generated replies are from greedy decoding without a repetition penalty. " +
 		"Servers sample by default, which can lower them."
 	if d.Serving.System != "" || settings["data.system"] != "" {

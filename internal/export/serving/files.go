@@ -169,6 +169,11 @@ func completeSurvey(rec *record.Run, tok *tokenizer.Tokenizer, template *chat.Te
 	if task != nil && task.Score.Calls != nil && template != nil && template.CheckTools() == nil {
 		s.ToolFormat = ToolFormat(template)
 	}
+	return WithScoredAnswers(s, task)
+}
+
+// WithScoredAnswers makes s greedy if the task, which may be nil, showed that a row has one right answer.
+func WithScoredAnswers(s record.Serving, task *record.Task) record.Serving {
 	matchesExactly := task != nil && task.Metric == "exact_match" && (task.Graded == nil || task.Graded.Metric != score.ChrF)
 	if matchesExactly && !IsGreedy(s) {
 		s.Answers = ExactAnswers
