@@ -201,8 +201,11 @@ func (s pythonScript) carryTokenizer(r *Recipe) {
 		if _, isAdded := s.Tokenizer.Added[id]; isAdded && id == size+int32(len(added)) {
 			added = append(added, all[id])
 		} else if id >= size || string(tok.TokenBytes(id)) != all[id] {
-			r.fail("--model", "the script's tokenizer has %.40q as token %d, and that of %s does not; name a model with the same vocabulary",
-				all[id], id, r.model.Name)
+			key, fix := "--model", "name a model with the same vocabulary"
+			if r.options.Model == "" {
+				key, fix = "tokenizer", "load the model's own, and with Unsloth's get_chat_template pass map_eos_token=False"
+			}
+			r.fail(key, "the script's tokenizer has %.40q as token %d, and that of %s does not; %s", all[id], id, r.model.Name, fix)
 			return
 		}
 	}
