@@ -36,7 +36,13 @@ func servingSection(settings map[string]string, r *record.Run) string {
 	if d.Serving.ToolFormat != "" {
 		out += " The model was trained to call tools."
 	}
-	out += " Only an export with `--with-prompts` includes the prompts. `serving.md` in the run directory has an example request.\n\n"
+	out += " Only an export with `--with-prompts` includes the prompts. `serving.md` in the run directory has an example request.\n"
+	return out + serverFlags(d, settings["data.tokenizer"] == "train")
+}
+
+// serverFlags returns the list that ends servingSection, after a blank line. ownTokenizer means that the run trained one.
+func serverFlags(d record.Data, ownTokenizer bool) string {
+	out := "\n"
 	if flags := serving.VLLMFlags(d); flags != nil {
 		out += "- vLLM: " + code(strings.Join(flags, " ")) + "\n"
 	}
@@ -46,7 +52,7 @@ func servingSection(settings map[string]string, r *record.Run) string {
 	if d.Serving.SpecialTokens {
 		out += "- The answers have special tokens. Send vLLM `\"skip_special_tokens\": false`. Ollama drops them.\n"
 	}
-	if obstacle := serving.LlamaObstacle(d, settings["data.tokenizer"] == "train"); obstacle != "" {
+	if obstacle := serving.LlamaObstacle(d, ownTokenizer); obstacle != "" {
 		return out + "- No llama-server: " + obstacle + ".\n"
 	}
 	return out + "- llama-server: " + code(strings.Join(serving.LlamaFlags(d), " ")) + "\n"

@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
+	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
@@ -262,12 +263,17 @@ func taskResult(r *record.Run) string {
 }
 
 // AddTask atomically appends r.Task to the results of the card in dir, which was written
-// before the task was evaluated.
+// before the task was evaluated. The task may also change the servers' flags.
 func AddTask(dir string, r *record.Run) error {
 	path := filepath.Join(dir, hfcache.CardFile)
 	card, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(path, append(card, taskResult(r)...), 0o666)
+	scored, updated := r.Data, string(card)
+	scored.Serving = serving.WithScoredAnswers(scored.Serving, r.Task)
+	for _, ownTokenizer := range []bool{false, true} { // the record does not say which the card has
+		updated = strings.Replace(updated, serverFlags(r.Data, ownTokenizer), serverFlags(scored, ownTokenizer), 1)
+	}
+	return atomicfile.Write(path, []byte(updated+taskResult(r)), 0o666)
 }
