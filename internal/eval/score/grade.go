@@ -39,6 +39,8 @@ const (
 type Grader struct {
 	Metric   string // the task's graded one, or "" for accuracy
 	ListUnit string
+	// Separator divides the items of answers that are lists in plain text; see ItemSeparator.
+	Separator string
 	// IsLabel reports whether a text is one of the task's labels. It is nil if the answers are no labels.
 	IsLabel func(string) bool
 }
@@ -60,8 +62,11 @@ func (g Grader) Grade(want, got Answer, correct, freeText bool) (grade record.Gr
 		grade.Failure = WrongCall
 	case want.aliases == nil && (want.value != nil || itemsIn(want, g.ListUnit).lists != nil):
 		grade = g.gradeStructure(want, got)
-	case freeText:
+	case freeText || g.Separator != "":
 		grade.Failure = lengthFailure(want.text, got.text)
+		if g.Separator != "" {
+			grade = compareItems(splitItems(want.text, g.Separator), splitItems(got.text, g.Separator), itemFailures)
+		}
 		if g.Metric == ChrF {
 			grade.Score = newChrfCounts(newNgrams(want.text), newNgrams(got.text)).score()
 		}
@@ -108,15 +113,25 @@ func (g Grader) gradeStructure(want, got Answer) (grade record.Grade) {
 	if got.value == nil && reply.lists == nil {
 		return record.Grade{Failure: InvalidJSON}
 	}
+	if expected.scalars > 0 {
+		grade = compareItems(fieldTexts("", want.value), fieldTexts("", got.value), fieldFailures)
+	} else {
+		grade = compareItems(expected.texts(g.ListUnit), reply.texts(g.ListUnit), itemFailures)
+	}
 	if g.Metric == ItemF1 {
 		grade.Score = newOverlap(expected.keys(g.ListUnit), reply.keys(g.ListUnit)).f1()
 	}
-	kinds := [3]string{MissingItems, ExtraItems, WrongItems}
-	wanted, given := expected.texts(g.ListUnit), reply.texts(g.ListUnit)
-	if expected.scalars > 0 {
-		kinds = [3]string{MissingFields, ExtraFields, WrongFields}
-		wanted, given = fieldTexts("", want.value), fieldTexts("", got.value)
-	}
+	return grade
+}
+
+// The kinds of a reply that lacks something, has too much, or both.
+var (
+	itemFailures  = [3]string{MissingItems, ExtraItems, WrongItems}
+	fieldFailures = [3]string{MissingFields, ExtraFields, WrongFields}
+)
+
+// compareItems returns the grade of a wrong reply, without a score.
+func compareItems(wanted, given []string, kinds [3]string) (grade record.Grade) {
 	grade.Missing, grade.Extra = without(wanted, given), without(given, wanted)
 	switch {
 	case grade.Missing != nil && grade.Extra != nil:

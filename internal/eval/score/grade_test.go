@@ -3,6 +3,7 @@ package score
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -54,6 +55,8 @@ func TestGradeNamesTheFailure(t *testing.T) {
 		{Grader{}, `{"a": {"b": 1}, "c": 2}`, `{"c": 2.0, "a": {"b": 3}}`, "0.00 wrong fields [a.b: 1] [a.b: 3]"},
 		{Grader{}, `<tool_call>{"name": "f", "arguments": {}}</tool_call>`, "No.", "0.00 no call [] []"},
 		{Grader{Metric: ChrF}, sentence, "Qzq", "0.00 too short [] []"},
+		{Grader{Separator: ", "}, "name[A], area[B]", "name[A], area[C]", "0.00 wrong items [area[B]] [area[C]]"},
+		{Grader{Separator: ";"}, "a; b", "b", "0.00 missing items [a] []"},
 		{Grader{Metric: BoxF1}, `[{"bbox_2d": [0, 0, 9, 9]}]`, `[{"bbox_2d": [0, 0, 9, 8]}]`, "1.00  [] []"},
 	} {
 		g := c.grader.Grade(Parse(c.want), Parse(c.got), false, c.want == sentence)
@@ -97,6 +100,18 @@ func TestShortenedTextsStillDiffer(t *testing.T) {
 		shortA, shortB := x.Shorten(160).String(), y.Shorten(160).String()
 		if a != b && strings.TrimPrefix(shortA, "…") == strings.TrimPrefix(shortB, "…") || utf8.RuneCountInString(shortA) > 162 {
 			t.Fatalf("%q and %q become %q and %q", a, b, shortA, shortB)
+		}
+	}
+}
+
+func TestItemSeparatorTellsListsFromSentences(t *testing.T) {
+	for want, answers := range map[string][]string{
+		", ": {"name[A], area[B]", "name[A], area[C], food[D]", "name[E], area[C], food[D]", "name[E], area[B]"},
+		";":  {"Oslo, Norway; Rome", "Rome; Bern", "Bern; Oslo, Norway"},
+		"":   {"Sure, the fee is waived.", "Sure, it ships today.", "Sure, try again later."},
+	} {
+		if got := ItemSeparator(slices.Values(answers)); got != want {
+			t.Errorf("%q: got %q, want %q", answers, got, want)
 		}
 	}
 }

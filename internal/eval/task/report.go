@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -147,6 +148,8 @@ func (t *Task) grader(o *Outcome) score.Grader {
 	g := score.Grader{Metric: t.mainMetric(o), ListUnit: score.ListUnit(want)}
 	if t.hasLabels {
 		g.IsLabel = func(answer string) bool { return t.known[answer] > 0 }
+	} else if !t.MultipleChoice() && !t.format.extracts() {
+		g.Separator = score.ItemSeparator(maps.Keys(t.known))
 	}
 	return g
 }
