@@ -13,7 +13,8 @@ func ItemSeparator(answers iter.Seq[string]) string {
 		rows, lists, items, recurring := 0, 0, 0, 0
 		for answer := range answers {
 			parts := splitItems(answer, separator)
-			if rows++; len(parts) > 1 {
+			rows++
+			if len(parts) > 1 {
 				lists++
 			}
 			for _, item := range parts {
