@@ -27,15 +27,11 @@ def commands(args: argparse.Namespace, work: Path) -> dict[str, list[str]]:
     """Returns the arguments of each job. The configs set what the two releases might derive differently."""
 
     def train(name: str, model: Path, rows: list[Record], length: int, settings: Record, ranks: int = 1) -> list[str]:
-        fixed = {
-            "steps": 3,
-            "batch": ranks,
-            "eval_first": False,
-            "eval_every": 0,
-            "drift": False,
-            "sample": {"held_out": 0},
-        }
-        data = {"sequence_length": length, "share_prefixes": True, "whole_rows": True}
+        fixed = {"steps": 3, "eval_first": False, "eval_every": 0, "drift": False, "sample": {"held_out": 0}}
+        data: Record = {"sequence_length": length}
+        if "grpo" not in settings:
+            fixed["batch"] = ranks
+            data |= {"share_prefixes": True, "whole_rows": True}
         sections = {"data": data, "train": fixed | {"export": "bf16"} | settings, "scaling": {"num_workers": ranks}}
         if ranks > 1:
             sections["scaling"]["sharding"] = {"strategy": "full_shard"}
@@ -78,10 +74,13 @@ def commands(args: argparse.Namespace, work: Path) -> dict[str, list[str]]:
     }
 
 
-def run_together(binaries: tuple[Path, Path], arguments: list[str]) -> tuple[float, float]:
-    """Returns the CPU time of each binary. They run at once, so that a change in the machine's speed affects both."""
+def run_together(binaries: tuple[Path, Path], arguments: list[str], cores: int) -> tuple[float, float]:
+    """Returns the CPU time of each binary. They share that many cores, so that a change in their speed affects both."""
+    pin = ["taskset", "--cpu-list", ",".join(map(str, sorted(os.sched_getaffinity(0))[:cores]))]
     with tempfile.TemporaryFile("w+") as log:
-        processes = [subprocess.Popen([binary, *arguments], cwd=ROOT, stdout=log, stderr=log) for binary in binaries]
+        processes = [
+            subprocess.Popen([*pin, binary, *arguments], cwd=ROOT, stdout=log, stderr=log) for binary in binaries
+        ]
         ended = [os.wait4(process.pid, 0) for process in processes]
         if any(status for _, status, _ in ended):
             log.seek(0)
@@ -91,8 +90,8 @@ def run_together(binaries: tuple[Path, Path], arguments: list[str]) -> tuple[flo
 
 
 def main_table(args: argparse.Namespace, work: Path) -> Record:
-    jobs = commands(args, work)
-    return {
-        name: summarize([run_together((args.gofsdp, args.baseline), job) for _ in range(args.rounds)])
-        for name, job in jobs.items()
-    }
+    binaries, results = (args.gofsdp, args.baseline), {}
+    for name, job in commands(args, work).items():
+        cores = 2 if name == "sharded" else 1
+        results[name] = summarize([run_together(binaries, job, cores) for _ in range(args.rounds)])
+    return results

@@ -58,7 +58,7 @@ def merge(args: argparse.Namespace, work: Path) -> Record:
 
     for rank in (16, 64):
         config = LoraConfig(r=rank, target_modules="all-linear", init_lora_weights=False)
-        get_peft_model(load(base, torch.bfloat16), config).save_pretrained(adapter)
+        get_peft_model(load(base, torch.bfloat16), config).save_pretrained(str(adapter))
         results[f"rank_{rank}"] = compare(args, ours, theirs)
     return results
 
