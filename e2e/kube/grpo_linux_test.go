@@ -3,9 +3,6 @@ package kube
 import (
 	"encoding/json"
 	"math"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -40,39 +37,6 @@ func (s *suite) grpoOnNewClusters(t *testing.T) {
 	s.awaitNoPods(t, "gofsdp-rl")
 	s.grpo(t, smallRun)
 	s.awaitNoPods(t, "gofsdp-rl")
-}
-
-// grpoScript imports a TRL script whose rewards are its own functions, and trains it on pods that have no TRL.
-func (s *suite) grpoScript(t *testing.T) {
-	testtier.Full(t)
-	const home = "cd ~/script\n"
-	check(t, hubmodel.WriteForGPU(s.laptop.Path("/root/script/policy"), "qwen2"))
-	writeFile(t, s.laptop.Path("/root/script/train.py"), `import re
-from datasets import Dataset
-from transformers import AutoModelForCausalLM
-from trl import GRPOConfig, GRPOTrainer
-LETTER = re.compile("[a-z]")
-def letters(completions, **kwargs):
-    return [float(len(LETTER.findall(c[0]["content"]))) for c in completions]
-def constant(value):
-    def bonus(completions, level, **kwargs):
-        return [value * n for n in level]
-    return bonus
-rows = Dataset.from_list([{"prompt": [{"role": "user", "content": f"{n}?"}], "level": 3} for n in range(16)])
-config = GRPOConfig("out", per_device_train_batch_size=8, num_generations=4, max_completion_length=4, max_steps=4)
-GRPOTrainer(AutoModelForCausalLM.from_pretrained("./policy"), [letters, constant(0.25)], config, rows).train()`)
-	binary, err := filepath.Abs("../../bin/gofsdp-sim")
-	check(t, err)
-	importer := exec.Command(binary, "init", "script.yaml", "--", os.Getenv("GOFSDP_PYTHON"), "train.py") // the laptop has no PyTorch
-	importer.Dir = s.laptop.Path("/root/script")
-	importer.Env = append(os.Environ(), "HF_HUB_OFFLINE=1", "HF_HUB_DISABLE_TELEMETRY=1", "PYTHONPATH="+os.Getenv("GOFSDP_TRL"))
-	if output, err := importer.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, output)
-	}
-	log := s.start(t, home+"gofsdp deploy run script.yaml"+smallRun).wait(t, 0)
-	expect(t, log, `(?s)created RayJob.*step 4/4 +reward.*deleted RayJob`)
-	expect(t, s.run(t, home+"cat runs/*/progress.csv"), `rewards/letters/mean`, `(?s)rewards/bonus/mean.*,0\.75\b`)
-	s.awaitNoPods(t, "gofsdp-script")
 }
 
 // grpo runs initGRPO's job, fixes the module at fault, and resumes the job.

@@ -39,7 +39,7 @@ func TestRayJob(t *testing.T) {
 		t.Run("GRPOOnNewClusters", s.grpoOnNewClusters) && t.Run("LostHeadWithS3", s.lostHeadWithS3) &&
 		t.Run("OutageAndLostHead", s.outageAndLostHead) &&
 		t.Run("ModelLargerThanDisk", s.modelLargerThanDisk) && t.Run("TrainedTower", s.trainedTower) &&
-		t.Run("EpisodeFunction", s.episodeFunction) && t.Run("GRPOScript", s.grpoScript)
+		t.Run("EpisodeFunction", s.episodeFunction) && t.Run("SFTScript", s.sftScript) && t.Run("GRPOScript", s.grpoScript)
 }
 
 // simulatedGPUs trains on 8 GPUs, as a user who may not use the pod proxy. It keeps the
