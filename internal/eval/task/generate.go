@@ -43,10 +43,14 @@ func (t *Task) generate(ctx context.Context, g *group, examples []example, f rep
 			ownFinished++
 		}
 	}
-	generator.Proceed = func([]decode.Reply) (bool, error) {
+	generator.Proceed = func(ended []decode.Reply) (bool, error) {
+		if samples == nil { // which saves a round trip in each pass
+			g.logProgress(len(ended), len(examples))
+			return true, nil
+		}
 		finished := int(g.sum(float64(ownFinished)))
 		g.logProgress(finished, len(examples))
-		if finished == len(examples) && samples != nil {
+		if finished == len(examples) {
 			return samplesProceed(nil)
 		}
 		return true, g.err
