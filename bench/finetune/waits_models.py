@@ -158,12 +158,12 @@ def small_job(args: argparse.Namespace, work: Path) -> Record:
         call([binary, "init", config, "--force", f"--model={SMOLLM2}", f"--data={data}"])
         place = [
             f"--set=run.storage_path={work}",
-            f"--set=run.name={name}",
+            f"--set=run.name=run-{name}",
             "--set=scaling.threads=1",
             "--set=scaling.num_workers=1",
         ]
         seconds = command_seconds(binary, "train", config, *place)
-        [attempt] = json.loads((work / name / "run.json").read_text())["attempts"]
+        [attempt] = json.loads((work / f"run-{name}/run.json").read_text())["attempts"]
         phases = {phase["name"]: round(phase["seconds"], 1) for phase in attempt["phase_times"]}
         return {
             "other_share": round(1 - phases["training"] / sum(phases.values()), 3),
