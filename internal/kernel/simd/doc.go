@@ -1,7 +1,10 @@
-// Package simd has vectorized loops for the host's work outside a plan: decoding and resizing images, merging adapters
-// and rounding exports. Each gives the bits of a Go loop in its caller, which is its reference, and which
-// a build without cgo uses. The loops are compiled for AVX2, and for the baseline of the architecture.
+// Package simd has vectorized loops for the host's work outside a plan: decoding and resizing images, and widening, merging
+// and rounding weights. Each gives the bits of a Go loop in its caller or in Go's image packages, which is its reference, and which
+// a build without cgo uses. The loops are compiled for the baseline of the architecture and for AVX2; rounding also for AVX-512.
 package simd
+
+// Paeth is the last of PNG's filters, which are numbered from 0.
+const Paeth = 4
 
 // ColorMatrix converts YCbCr to RGB. Its factors have 16 fractional bits.
 type ColorMatrix struct{ Black, Luma, RedCr, GreenCb, GreenCr, BlueCb int32 }

@@ -7,17 +7,28 @@
 #define INLINE static inline __attribute__((always_inline))
 #define LIST(...) __VA_ARGS__
 
-// DISPATCH defines simd_NAME, which runs the inline function NAME as compiled for the chosen instruction set.
-// AVX2 comes without FMA, because Go fuses no multiply-add on amd64.
+// DISPATCH defines simd_NAME, which runs the inline function NAME as compiled for the chosen instruction set, up to AVX2.
+// AVX2 comes without FMA, because Go fuses no multiply-add on amd64. DISPATCH_512 adds AVX-512, which has FMA, and so is for integers only.
 #if defined(__x86_64__)
-#define DISPATCH(name, parameters, arguments)                                             \
-  __attribute__((target("avx2"))) static void name##_avx2 parameters { name arguments; } \
-  void simd_##name(int avx2, LIST parameters) { avx2 ? name##_avx2 arguments : name arguments; }
+#define COMPILE(name, set, features, parameters, arguments) \
+  __attribute__((target(features))) static void name##_##set parameters { name arguments; }
+#define DISPATCH(name, parameters, arguments)        \
+  COMPILE(name, avx2, "avx2", parameters, arguments) \
+  void simd_##name(int level, LIST parameters) { level >= SIMD_AVX2 ? name##_avx2 arguments : name arguments; }
+#define DISPATCH_512(name, parameters, arguments)                                                                 \
+  COMPILE(name, avx2, "avx2", parameters, arguments)                                                              \
+  COMPILE(name, avx512, "avx512f,avx512bw,avx512dq,avx512vl", parameters, arguments)                              \
+  void simd_##name(int level, LIST parameters) {                                                                  \
+    level == SIMD_AVX512 ? name##_avx512 arguments : level == SIMD_AVX2 ? name##_avx2 arguments : name arguments; \
+  }
 #else
 #define DISPATCH(name, parameters, arguments) \
-  void simd_##name(int avx2, LIST parameters) { (void)avx2, name arguments; }
+  void simd_##name(int level, LIST parameters) { (void)level, name arguments; }
+#define DISPATCH_512 DISPATCH
 #endif
 
+typedef int16_t i16x8 __attribute__((vector_size(16)));
+typedef uint8_t u8x8 __attribute__((vector_size(8)));
 typedef int32_t i32x8 __attribute__((vector_size(32)));
 typedef uint32_t u32x8 __attribute__((vector_size(32)));
 typedef float f32x8 __attribute__((vector_size(32)));
@@ -132,6 +143,53 @@ INLINE void to_rgb(uint8_t *restrict dst, const uint8_t *luma, const int16_t *cb
 }
 DISPATCH(to_rgb, (uint8_t * dst, const uint8_t *luma, const int16_t *cb, const int16_t *cr, size_t n, const int32_t *matrix),
          (dst, luma, cb, cr, n, matrix))
+
+enum { FILTER_NONE, FILTER_SUB, FILTER_UP, FILTER_AVERAGE, FILTER_PAETH };
+
+// load_pixel and store_pixel keep a pixel's channels in the first lanes.
+INLINE i16x8 load_pixel(const uint8_t *from, size_t size) {
+  uint64_t word = 0;
+  memcpy(&word, from, size);
+  return __builtin_convertvector((u8x8)word, i16x8);
+}
+
+INLINE void store_pixel(uint8_t *to, i16x8 pixel, size_t size) {
+  const uint64_t word = (uint64_t)__builtin_convertvector(pixel, u8x8);
+  memcpy(to, &word, size);
+}
+
+INLINE i16x8 choose(i16x8 mask, i16x8 yes, i16x8 no) { return (mask & yes) | (~mask & no); }
+
+INLINE i16x8 magnitude(i16x8 v) { return choose(v < 0, -v, v); }
+
+// predict returns a filter's prediction of a pixel from its neighbors (PNG, section 9).
+INLINE i16x8 predict(int filter, i16x8 left, i16x8 up, i16x8 corner) {
+  if (filter == FILTER_SUB) return left;
+  if (filter == FILTER_AVERAGE) return (left + up) >> 1;
+  const i16x8 to_left = magnitude(up - corner), to_up = magnitude(left - corner), to_corner = magnitude(left + (up - corner - corner));
+  return choose((to_left > to_up) | (to_left > to_corner), choose(to_up > to_corner, corner, up), left);
+}
+
+INLINE void unfilter(uint8_t *restrict dst, const uint8_t *src, const uint8_t *above, size_t n, int filter, int pixel_bytes) {
+  if (filter == FILTER_NONE || filter == FILTER_UP) {
+    for (size_t i = 0; i < n; i++) dst[i] = src[i] + (filter == FILTER_UP ? above[i] : 0);
+    return;
+  }
+  i16x8 left = {0}, corner = {0};
+#define UNFILTER_PIXEL(size)                                                      \
+  do {                                                                            \
+    const i16x8 up = load_pixel(above + i, size);                                 \
+    left = (load_pixel(src + i, size) + predict(filter, left, up, corner)) & 255; \
+    store_pixel(dst + i, left, size);                                             \
+    corner = up;                                                                  \
+  } while (0)
+  size_t i = 0;
+  for (; i + 4 <= n; i += pixel_bytes) UNFILTER_PIXEL(4); // in RGB, the next pixel overwrites the fourth byte
+  if (i < n) UNFILTER_PIXEL(3);
+#undef UNFILTER_PIXEL
+}
+DISPATCH(unfilter, (uint8_t * dst, const uint8_t *src, const uint8_t *above, size_t n, int filter, int pixel_bytes),
+         (dst, src, above, n, filter, pixel_bytes))
 
 INLINE void drop_alpha(uint8_t *restrict dst, const uint8_t *src, size_t n, uint8_t *least_alpha) {
   uint8_t least = 255;
@@ -268,4 +326,14 @@ INLINE void round_stochastically(uint8_t *restrict dst, const float *src, size_t
     memcpy(dst + 2 * i, &rounded, sizeof rounded);
   }
 }
-DISPATCH(round_stochastically, (uint8_t * dst, const float *src, size_t n, uint64_t key), (dst, src, n, key))
+DISPATCH_512(round_stochastically, (uint8_t * dst, const float *src, size_t n, uint64_t key), (dst, src, n, key))
+
+INLINE void widen_bf16(float *restrict dst, const uint8_t *src, size_t n) {
+  for (size_t i = 0; i < n; i++) {
+    uint16_t half;
+    memcpy(&half, src + 2 * i, sizeof half);
+    const uint32_t bits = (uint32_t)half << 16;
+    memcpy(dst + i, &bits, sizeof bits);
+  }
+}
+DISPATCH(widen_bf16, (float *dst, const uint8_t *src, size_t n), (dst, src, n))

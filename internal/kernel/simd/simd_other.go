@@ -16,6 +16,9 @@ func Upsample([]int16, ChromaRow, bool, [2]int) { panic(unavailable) }
 // ToRGB needs Available.
 func ToRGB(_, _ []byte, _, _ []int16, _ *ColorMatrix) { panic(unavailable) }
 
+// Unfilter needs Available.
+func Unfilter(_, _, _ []byte, _ byte, _ int) { panic(unavailable) }
+
 // DropAlpha needs Available.
 func DropAlpha(_, _ []byte) bool { panic(unavailable) }
 
@@ -30,3 +33,6 @@ func AddProduct(_ []float32, _, _, _ int, _ float32, _, _ []float32, _ int) { pa
 
 // RoundStochastically needs Available.
 func RoundStochastically([]byte, []float32, uint64) { panic(unavailable) }
+
+// WidenBF16 needs Available.
+func WidenBF16([]float32, []byte) { panic(unavailable) }

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/gofsdp/gofsdp/device"
+	"github.com/gofsdp/gofsdp/internal/kernel/simd"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 )
 
@@ -34,13 +35,9 @@ func Decode(dst []float32, src []byte, typ safetensors.DType) {
 			dst[i] = math.Float32frombits(le.Uint32(src[4*i:]))
 		}
 	case safetensors.BF16: // the upper half of a float32
-		const even, odd = 0x0000ffff0000ffff, 0xffff0000ffff0000
-		for ; len(dst) >= 8 && len(src) >= 16; dst, src = dst[8:], src[16:] {
-			a, b := le.Uint64(src), le.Uint64(src[8:])
-			dst[0], dst[2] = float32s(a & even << 16)
-			dst[1], dst[3] = float32s(a & odd)
-			dst[4], dst[6] = float32s(b & even << 16)
-			dst[5], dst[7] = float32s(b & odd)
+		if simd.Available {
+			simd.WidenBF16(dst, src)
+			return
 		}
 		for i := range dst {
 			dst[i] = math.Float32frombits(uint32(le.Uint16(src[2*i:])) << 16)
