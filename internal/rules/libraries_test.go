@@ -54,8 +54,8 @@ var libraries = []struct{ module, folders, why string }{
 	},
 	{
 		"github.com/klauspost/compress",
-		"internal/data/rows internal/preflight/bundle",
-		"data files are decompressed in one place, and uploads compressed in another",
+		"internal/data/rows internal/data/pixels internal/preflight/bundle",
+		"data files and PNGs are each decompressed in one place, and uploads compressed in another",
 	},
 	{"github.com/apache/arrow-go/v18", "internal/data/rows", "data files are parsed in one place"},
 	{"github.com/google/flatbuffers", "internal/data/rows", "Arrow's headers are checked before its reader allocates"},

@@ -46,7 +46,7 @@ type codec struct {
 }
 
 var (
-	pngCodec  = codec{"PNG", png.DecodeConfig, fromBytes(png.Decode), pngMetadata, fullRange}
+	pngCodec  = codec{"PNG", png.DecodeConfig, decodePNG, pngMetadata, fullRange}
 	jpegCodec = codec{"JPEG", jpeg.DecodeConfig, decodeJPEG, jpegMetadata, fullRange}
 	webpCodec = codec{"WebP", webp.DecodeConfig, fromBytes(webp.Decode), webpMetadata, limitedRange}
 	gifCodec  = codec{"GIF", gif.DecodeConfig, fromBytes(decodeGIF), noMetadata, fullRange}
@@ -56,6 +56,15 @@ var (
 
 func fromBytes(decode func(io.Reader) (image.Image, error)) func([]byte) (image.Image, error) {
 	return func(file []byte) (image.Image, error) { return decode(bytes.NewReader(file)) }
+}
+
+func decodePNG(file []byte) (image.Image, error) {
+	if vectorized {
+		if m := decodeTruecolorPNG(file); m != nil {
+			return m, nil
+		}
+	}
+	return png.Decode(bytes.NewReader(file))
 }
 
 func decodeJPEG(file []byte) (image.Image, error) {

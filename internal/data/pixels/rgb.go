@@ -17,8 +17,19 @@ func newRGB(width, height int) *rgb { return &rgb{width, height, make([]byte, 3*
 
 func (m *rgb) row(y int) []byte { return m.pix[3*m.width*y:][:3*m.width] }
 
+func (m *rgb) ColorModel() color.Model { return color.RGBAModel }
+func (m *rgb) Bounds() image.Rectangle { return image.Rect(0, 0, m.width, m.height) }
+
+func (m *rgb) At(x, y int) color.Color {
+	p := m.row(y)[3*x:]
+	return color.RGBA{p[0], p[1], p[2], 255}
+}
+
 // toRGB blends a decoded image on white. Samples of 16 bits keep their high byte.
 func toRGB(m image.Image, colors simd.ColorMatrix) *rgb {
+	if m, ok := m.(*rgb); ok {
+		return m
+	}
 	out := newRGB(m.Bounds().Dx(), m.Bounds().Dy())
 	switch m := m.(type) {
 	case *image.YCbCr:
