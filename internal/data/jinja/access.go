@@ -36,6 +36,19 @@ func setOf(words string) map[string]bool {
 	return set
 }
 
+// attributeOf compiles object.name. Most name an item of a message, and need no lookup of Python's attributes.
+func attributeOf(object *expr, name string, missing Value) *expr {
+	var key Value = name
+	hidesItem := pythonAttributes["dict"][name]
+	return &expr{func(e *env) Value {
+		v := object.value(e)
+		if _, isDict := v.(*Dict); isDict && !hidesItem {
+			return e.member(v, key, missing)
+		}
+		return e.attribute(v, key, missing)
+	}}
+}
+
 // attribute is object.name: an attribute, or else an item, or else missing. name is a string.
 func (r *rendering) attribute(object, name, missing Value) Value {
 	if v, ok := r.pythonAttribute(object, name.(string)); ok {

@@ -154,7 +154,7 @@ type builtin struct {
 	takesArgs, takesKeyword bool // *args and **kwargs
 }
 
-// call is one call of a builtin.
+// call is one call of a builtin, which must not keep it.
 type call struct {
 	*rendering
 	self  Value     // the receiver, or the operand of a filter or test
@@ -225,7 +225,11 @@ func (b *builtin) call(r *rendering, self Value, a arguments) Value {
 		panic(refuse("%w", err))
 	}
 	n := min(len(a.positional), len(b.params))
-	c := &call{r, self, a.positional[:n], arguments{positional: a.positional[n:]}}
+	c := r.spare
+	if c == nil {
+		c = new(call)
+	}
+	*c, r.spare = call{r, self, a.positional[:n], arguments{positional: a.positional[n:]}}, nil
 	if n < len(b.params) {
 		c.args = make([]Value, len(b.params))
 		copy(c.args[len(b.params)-len(b.defaults):], b.defaults)
@@ -239,6 +243,7 @@ func (b *builtin) call(r *rendering, self Value, a arguments) Value {
 		}
 	}
 	result := b.run(c)
+	r.spare = c
 	if _, isMarkup := self.(markup); isMarkup && b.kind == strMethod {
 		switch result.(type) {
 		case string, *sequence: // Python's Markup escapes the arguments or marks the result

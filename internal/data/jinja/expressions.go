@@ -297,8 +297,8 @@ func (p *parser) postfix(x *expr, start int) *expr {
 				x = itemOf(object, constant(index), p.since(start))
 				continue
 			}
-			var name, missing Value = p.name(), undefined{p.since(start)}
-			x = &expr{func(e *env) Value { return e.attribute(object.value(e), name, missing) }}
+			name := p.name()
+			x = attributeOf(object, name, undefined{p.since(start)})
 		default:
 			return x
 		}

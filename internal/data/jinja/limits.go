@@ -61,6 +61,7 @@ type rendering struct {
 	mutable bool
 	out     []string
 	line    int
+	spare   *call // of a builtin that has returned, for the next one
 
 	steps, bytes, depth int
 }

@@ -65,9 +65,9 @@ func nonFiniteAsNull(value []byte) []byte {
 }
 
 // validJSON is json.Valid. gjson is faster, but recurses without encoding/json's limit of
-// 10,000 levels, so it checks only rows that are too short to exceed that.
+// 10,000 levels, so it checks only rows with too few brackets to exceed that.
 func validJSON(value []byte) bool {
-	if len(value) <= 20_000 {
+	if len(value) <= 20_000 || bytes.Count(value, []byte("["))+bytes.Count(value, []byte("{")) <= 10_000 {
 		return gjson.ValidBytes(value)
 	}
 	return json.Valid(value)
