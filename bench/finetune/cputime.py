@@ -1,6 +1,8 @@
 """Compares the CPU time of gofsdp's commands with that of a peer in this process, for the rows of waits.py."""
 
 import argparse
+import ctypes
+import gc
 import json
 import resource
 import shutil
@@ -26,6 +28,13 @@ def own_seconds(work: Callable[[], object]) -> float:
     began = time.process_time()
     work()
     return time.process_time() - began
+
+
+def cold_seconds(work: Callable[[], object]) -> float:
+    """Times work that a process does once, such as loading a model. Like a command, it must get its memory from the kernel."""
+    gc.collect()
+    ctypes.CDLL(None).malloc_trim(0)
+    return own_seconds(work)
 
 
 def summarize(rounds: list[tuple[float, float]]) -> Record:

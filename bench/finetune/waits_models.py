@@ -13,7 +13,16 @@ import gsm8k
 import torch
 import transformers
 from banking77 import Record
-from cputime import SMOLLM2, command_seconds, compare, copy_tokenizer, own_seconds, summarize, with_empty_cache
+from cputime import (
+    SMOLLM2,
+    cold_seconds,
+    command_seconds,
+    compare,
+    copy_tokenizer,
+    own_seconds,
+    summarize,
+    with_empty_cache,
+)
 from harness import call, tuned_environment
 from peer import Peer, micro_batches
 from peft import LoraConfig, PeftModel, get_peft_model
@@ -54,7 +63,7 @@ def merge(args: argparse.Namespace, work: Path) -> Record:
 
     def theirs() -> float:
         shutil.rmtree(out, ignore_errors=True)
-        return float(own_seconds(merge_in_peft))
+        return float(cold_seconds(merge_in_peft))
 
     for rank in (16, 64):
         config = LoraConfig(r=rank, target_modules="all-linear", init_lora_weights=False)
@@ -94,7 +103,7 @@ def first_reply(args: argparse.Namespace, work: Path) -> Record:
 
         flags = ["--prompt=The capital of France is", "--tokens=16", "--temperature=0", "--threads=1"]
         return compare(
-            args, lambda: command_seconds(args.gofsdp, "generate", path, *flags), lambda: own_seconds(theirs)
+            args, lambda: command_seconds(args.gofsdp, "generate", path, *flags), lambda: cold_seconds(theirs)
         )
 
     return {"135M": measure(SMOLLM2), "0.6B": measure(write_dense_model(work))}
@@ -114,7 +123,7 @@ def loss(args: argparse.Namespace, work: Path) -> Record:
         return compare(
             args,
             lambda: with_empty_cache(work, args.gofsdp, "eval", SMOLLM2, path, "--threads=1"),
-            lambda: own_seconds(theirs),
+            lambda: cold_seconds(theirs),
         )
 
     return {f"rows_{count}": measure(count) for count in (2, 16)}
@@ -142,7 +151,7 @@ def choices(args: argparse.Namespace, work: Path) -> Record:
                     peer.loss(batch)
 
         command = [args.gofsdp, "eval", SMOLLM2, path, "--task", "--threads=1", "--set=data.template.chat=false"]
-        return compare(args, functools.partial(with_empty_cache, work, *command), lambda: own_seconds(theirs))
+        return compare(args, functools.partial(with_empty_cache, work, *command), lambda: cold_seconds(theirs))
 
     return {f"rows_{count}": measure(count) for count in (4, 40)}
 
