@@ -30,11 +30,17 @@ def own_seconds(work: Callable[[], object]) -> float:
     return time.process_time() - began
 
 
-def cold_seconds(work: Callable[[], object]) -> float:
-    """Times work that a process does once, such as loading a model. Like a command, it must get its memory from the kernel."""
+def release_heap() -> None:
     gc.collect()
     ctypes.CDLL(None).malloc_trim(0)
-    return own_seconds(work)
+
+
+def cold_seconds(work: Callable[[], object]) -> float:
+    """Times work that a process does once, such as loading a model. Like a command, it gets its memory from the kernel and returns it."""
+    release_heap()
+    seconds = own_seconds(work)
+    release_heap()
+    return seconds
 
 
 def summarize(rounds: list[tuple[float, float]]) -> Record:

@@ -86,13 +86,16 @@ def experts(args: argparse.Namespace, work: Path) -> Record:
         flags = ["--tokens=1", "--temperature=0", "--threads=1", "--set=data.template.chat=false"]
         return float(command_seconds(args.gofsdp, "generate", path, f"--input={rows}", *flags))
 
+    def ours() -> float:
+        generate(2)  # on a virtual machine, the first command to use that much memory can pay seconds more for it
+        return generate(2048) - generate(2)
+
     def theirs(implementation: str) -> float:
         model.set_experts_implementation(implementation)
         with torch.inference_mode():
             return float(own_seconds(lambda: [model(torch.tensor([ids]), logits_to_keep=1) for ids in prompts]))
 
-    best = min(("eager", "grouped_mm"), key=theirs)
-    return compare(args, lambda: generate(2048) - generate(2), lambda: theirs(best)) | {"peer_experts": best}
+    return compare(args, ours, lambda: min(theirs("eager"), theirs("grouped_mm")))
 
 
 def first_reply(args: argparse.Namespace, work: Path) -> Record:
