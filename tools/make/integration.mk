@@ -59,7 +59,7 @@ e2e-ray: build build-sim .cache/s3/ready .venv/ray/ready .venv/model/ready $(FUL
 .cache/smollm2-base/ready: MODEL := HuggingFaceTB/SmolLM2-135M
 .cache/smollm2-360m/ready: MODEL := HuggingFaceTB/SmolLM2-360M-Instruct
 .cache/smollm2/ready .cache/smollm2-base/ready .cache/smollm2-360m/ready: | .venv/model/ready
-	HF_HUB_DISABLE_TELEMETRY=1 .venv/model/bin/python -c 'import sys, huggingface_hub as hub; hub.snapshot_download(sys.argv[1], local_dir="$(@D)", allow_patterns=sys.argv[2:])' \
+	HF_HUB_DISABLE_TELEMETRY=1 .venv/model/bin/python -c 'import sys, huggingface_hub as hub; [hub.hf_hub_download(sys.argv[1], name, local_dir="$(@D)") for name in sys.argv[2:]]' \
 		$(MODEL) config.json generation_config.json model.safetensors tokenizer.json tokenizer_config.json
 	@touch $@
 
