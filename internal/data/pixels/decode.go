@@ -5,6 +5,7 @@ package pixels
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"image"
@@ -48,7 +49,7 @@ type codec struct {
 var (
 	pngCodec  = codec{"PNG", png.DecodeConfig, decodePNG, pngMetadata, fullRange}
 	jpegCodec = codec{"JPEG", jpeg.DecodeConfig, decodeJPEG, jpegMetadata, fullRange}
-	webpCodec = codec{"WebP", webp.DecodeConfig, fromBytes(webp.Decode), webpMetadata, limitedRange}
+	webpCodec = codec{"WebP", webp.DecodeConfig, decodeWebP, webpMetadata, limitedRange}
 	gifCodec  = codec{"GIF", gif.DecodeConfig, fromBytes(decodeGIF), noMetadata, fullRange}
 	bmpCodec  = codec{"BMP", bmp.DecodeConfig, fromBytes(bmp.Decode), noMetadata, fullRange}
 	tiffCodec = codec{"TIFF", tiff.DecodeConfig, fromBytes(tiff.Decode), tiffMetadata, fullRange}
@@ -74,6 +75,14 @@ func decodeJPEG(file []byte) (image.Image, error) {
 		}
 	}
 	return jpeg.Decode(bytes.NewReader(file))
+}
+
+// decodeWebP rejects a truncated file even if it has all pixels, because its orientation follows them.
+func decodeWebP(file []byte) (image.Image, error) {
+	if 8+int64(binary.LittleEndian.Uint32(file[4:])) > int64(len(file)) {
+		return nil, io.ErrUnexpectedEOF
+	}
+	return webp.Decode(bytes.NewReader(file))
 }
 
 // decodeGIF returns the first frame on its canvas, of which it may cover only a part.

@@ -64,33 +64,48 @@ func readOrientation(exif, xmp []byte) orientation {
 	return 1
 }
 
-// exifOrientation searches the first directory of a TIFF structure.
-func exifOrientation(tiff []byte) (o orientation, found bool) {
-	const entrySize, orientationTag, longType = 12, 0x0112, 4
+// findTag returns an entry of the first directory of a TIFF structure, or nil. An entry has a tag, a type, a count and a value.
+func findTag(tiff []byte, tag uint16) ([]byte, binary.ByteOrder) {
+	const entrySize = 12
 	var order binary.ByteOrder = binary.LittleEndian
 	if hasAt(tiff, 0, "MM") {
 		order = binary.BigEndian
 	}
 	if len(tiff) < 8 || order.Uint16(tiff[2:]) != 42 || int64(order.Uint32(tiff[4:]))+2 > int64(len(tiff)) {
-		return 0, false
+		return nil, order
 	}
 	directory := tiff[order.Uint32(tiff[4:]):]
 	for n, entry := order.Uint16(directory), directory[2:]; n > 0 && len(entry) >= entrySize; n, entry = n-1, entry[entrySize:] {
-		if order.Uint16(entry) != orientationTag {
-			continue
+		if order.Uint16(entry) == tag {
+			return entry, order
 		}
-		if order.Uint16(entry[2:]) == longType {
-			return orientation(order.Uint32(entry[8:])), true
-		}
-		return orientation(order.Uint16(entry[8:])), true
 	}
-	return 0, false
+	return nil, order
+}
+
+func exifOrientation(tiff []byte) (o orientation, found bool) {
+	const orientationTag, longType, signedLongType = 0x0112, 4, 9
+	entry, order := findTag(tiff, orientationTag)
+	if entry == nil {
+		return 0, false
+	}
+	if kind := order.Uint16(entry[2:]); kind == longType || kind == signedLongType {
+		return orientation(order.Uint32(entry[8:])), true
+	}
+	return orientation(order.Uint16(entry[8:])), true
 }
 
 func noMetadata([]byte) (exif, xmp []byte) { return nil, nil }
 
-// tiffMetadata returns the file, because EXIF is a TIFF structure.
-func tiffMetadata(file []byte) (exif, xmp []byte) { return file, nil }
+// tiffMetadata returns the file as EXIF, which is a TIFF structure, and the first directory's XMP.
+func tiffMetadata(file []byte) (exif, xmp []byte) {
+	const xmpTag = 700
+	if entry, order := findTag(file, xmpTag); entry != nil {
+		xmp = file[min(int64(order.Uint32(entry[8:])), int64(len(file))):]
+		xmp = xmp[:min(int64(order.Uint32(entry[4:])), int64(len(xmp)))]
+	}
+	return file, xmp
+}
 
 // jpegMetadata reads the APP1 segments before the first scan.
 func jpegMetadata(file []byte) (exif, xmp []byte) {
@@ -114,10 +129,13 @@ func jpegMetadata(file []byte) (exif, xmp []byte) {
 	return exif, xmp
 }
 
+// The keys of PNG's text chunks for XMP, and for the EXIF of ImageMagick, GIMP and exiv2.
+const xmpKey, rawProfileKey = "XML:com.adobe.xmp\x00", "Raw profile type exif\x00"
+
 func pngMetadata(file []byte) (exif, xmp []byte) {
 	const framing = 12 // length, type and checksum
 	var profile []byte
-	for rest := file[8:]; len(rest) >= framing; {
+	for rest := file[8:]; len(rest) >= framing && !hasAt(rest, 4, "IEND"); {
 		size := int64(binary.BigEndian.Uint32(rest))
 		if size > int64(len(rest)-framing) {
 			break
@@ -125,38 +143,42 @@ func pngMetadata(file []byte) (exif, xmp []byte) {
 		body := rest[8:][:size]
 		if hasAt(rest, 4, "eXIf") {
 			exif = body
-		} else if hasAt(rest, 4, "iTXtXML:com.adobe.xmp") {
-			xmp = body
+		} else if hasAt(body, 0, xmpKey) {
+			xmp = rest[4 : 8+size]
 		} else if hasAt(body, 0, rawProfileKey) {
 			profile = rest[4 : 8+size]
 		}
 		rest = rest[framing+size:]
 	}
 	if exif == nil {
-		exif = decodeRawProfile(profile)
+		words := bytes.Fields(pngText(profile)) // the type, the length, and lines of hex digits
+		exif, _ = hex.AppendDecode(nil, bytes.Join(words[min(2, len(words)):], nil))
 	}
-	return exif, xmp
+	return exif, pngText(xmp)
 }
 
-// rawProfileKey begins the text chunk in which ImageMagick, GIMP and exiv2 store EXIF.
-const rawProfileKey = "Raw profile type exif\x00"
-
-// decodeRawProfile returns the EXIF in such a chunk, which is given with its type. It returns nil for any other.
-func decodeRawProfile(chunk []byte) []byte {
-	const maxText = 1 << 20
-	text, isPlain := bytes.CutPrefix(chunk, []byte("tEXt"+rawProfileKey))
-	if compressed, ok := bytes.CutPrefix(chunk, []byte("zTXt"+rawProfileKey+"\x00")); ok {
-		r, err := zlib.NewReader(bytes.NewReader(compressed))
+// pngText returns the start of the text in a chunk, which is given with its type. It returns nil for a chunk of no text.
+func pngText(chunk []byte) []byte {
+	const maxText = 1 << 20 // the orientation is near the start
+	_, text, _ := bytes.Cut(chunk, []byte{0})
+	compressed := false
+	switch {
+	case hasAt(chunk, 0, "zTXt") && len(text) > 0: // a method precedes the text
+		text, compressed = text[1:], true
+	case hasAt(chunk, 0, "iTXt") && len(text) > 1: // a flag, a method, a language and a translated key do
+		fields := bytes.SplitN(text[2:], []byte{0}, 3)
+		text, compressed = fields[len(fields)-1], text[0] != 0
+	case !hasAt(chunk, 0, "tEXt"):
+		return nil
+	}
+	if compressed {
+		r, err := zlib.NewReader(bytes.NewReader(text))
 		if err != nil {
 			return nil
 		}
-		text, _ = io.ReadAll(io.LimitReader(r, maxText)) // the orientation is near the start
-	} else if !isPlain {
-		return nil
+		text, _ = io.ReadAll(io.LimitReader(r, maxText))
 	}
-	words := bytes.Fields(text[:min(len(text), maxText)]) // the type, the length, and lines of hex digits
-	exif, _ := hex.AppendDecode(nil, bytes.Join(words[min(2, len(words)):], nil))
-	return exif
+	return text[:min(len(text), maxText)]
 }
 
 func webpMetadata(file []byte) (exif, xmp []byte) {
