@@ -88,9 +88,10 @@ func loadHeldOut(ctx context.Context, in Input, w train.Work, input *passInput, 
 	if d.Prompts != nil {
 		now = grpo.PromptTokens(d.Prompts.HeldOut)
 	}
-	if tokens, known := in.Trained.Data.HeldOutTokens.Get(); known && tokens != now {
-		return nil, fmt.Errorf("--held-out: the run's data has changed, so these rows may have been trained on: it held out %d tokens, and now %d; "+
-			"restore the files, or name files of new rows with --task", tokens, now)
+	was := in.Trained.Data
+	if tokens, known := was.HeldOutTokens.Get(); known && tokens != now || was.HeldOutDigest != "" && was.HeldOutDigest != d.HeldOutDigest() {
+		return nil, errors.New("--held-out: the run's data has changed, so the rows that are held out now may have been trained on; " +
+			"restore the files, or name files of new rows with --task")
 	}
 	t, err := w.WholeHeldOutTask(ctx, d)
 	if errors.Is(err, task.ErrNoHeldOutRows) {

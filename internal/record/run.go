@@ -107,6 +107,7 @@ type Data struct {
 	Tokens           Value[int64]  `json:"tokens"`      // for training
 	HeldOutDocuments Value[int64]  `json:"held_out_documents"`
 	HeldOutTokens    Value[int64]  `json:"held_out_tokens"`
+	HeldOutDigest    string        `json:"held_out_digest,omitempty"` // of the choice of rows; absent up to v0.12
 	TokenizerDigest  Value[string] `json:"tokenizer_digest"`
 	TemplateDigest   Value[string] `json:"template_digest"` // of the chat template and data.template
 	// SavedTokens are those of Tokens and ReplayTokens that data.share_prefixes does not compute.
