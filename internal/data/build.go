@@ -145,7 +145,7 @@ func (b *builder) write(ctx context.Context, f *os.File) error {
 	h := header{examples: b.corpus.examples, pairs: b.corpus.settings.Rows == rowdecode.PreferenceRows, width: uint32(b.width), key: b.key, endOfText: uint32(b.endOfText), maxID: uint32(b.endOfText)}
 	meter := newMeter(ctx, "tokenized", b.corpus.stats.TextBytes, b.corpus.log)
 	var doc entry // sum of the current document's pieces
-	var rejected error
+	var rejected badRows
 	err = b.encodeAll(ctx, func(x *batch) error {
 		for i, e := range x.entries {
 			if doc = (entry{doc.tokens + e.tokens, doc.bytes + e.bytes, cmp.Or(doc.first, e.first), e.branch, e.forks}); x.docs[i].more {
@@ -157,7 +157,8 @@ func (b *builder) write(ctx context.Context, f *os.File) error {
 			h.forked = h.forked || doc.forks > 0
 			h.documents, h.tokens, doc = h.documents+1, h.tokens+uint64(doc.words()), entry{}
 		}
-		h.maxID, rejected = max(h.maxID, uint32(x.maxID)), cmp.Or(rejected, x.rejected)
+		h.maxID = max(h.maxID, uint32(x.maxID))
+		rejected.merge(x.rejected)
 		meter.add(x.size)
 		_, err := tokens.Write(x.ids)
 		return err
@@ -165,8 +166,8 @@ func (b *builder) write(ctx context.Context, f *os.File) error {
 	if err != nil {
 		return err
 	}
-	if rejected != nil {
-		b.notes.Rejected = rejected.Error()
+	if rejected.count > 0 {
+		b.notes.Rejected, b.notes.RejectedIn = rejected.String(), b.corpus.placesDigest()
 	}
 	_, err = tokens.Write(make([]byte, h.indexAt()-headerSize-int64(h.tokens)*int64(b.width)))
 	if err := cmp.Or(err, index.Flush()); err != nil {
@@ -190,7 +191,7 @@ type batch struct {
 	ids      []byte  // as in the token file
 	entries  []entry // one per element of docs
 	maxID    int32
-	rejected error         // of a skipped row
+	rejected badRows
 	failures map[int]error // of rows that data.bad_rows could skip, by index in docs
 	endings  endings
 	omitted  omittedParts
@@ -227,6 +228,7 @@ func (b *builder) encodeAll(ctx context.Context, take func(*batch) error) error 
 		defer close(ordered)
 		x, retained := <-free, 0
 		err := b.corpus.each(groupCtx, func(d *document) error {
+			b.corpus.images.chooseSample(d)
 			x.docs, x.size = append(x.docs, *d), x.size+d.Size()
 			if retained += len(d.Row.JSON()) + len(d.Text) + len(d.images)*pieceBytes/batchImages; retained < pieceBytes && len(x.docs) < batchDocuments {
 				return nil

@@ -1,7 +1,9 @@
 package data
 
 import (
+	"crypto/sha256"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"os"
 	"slices"
@@ -21,7 +23,8 @@ type notes struct {
 	StopTokens []int32
 	Omitted    omittedParts
 
-	Rejected      string `json:",omitzero"` // why one of the skipped rows could not be tokenized
+	Rejected      string `json:",omitzero"` // names the skipped rows that could not be tokenized
+	RejectedIn    string `json:",omitzero"` // the placesDigest that those names hold for
 	SkippedImages bool   `json:",omitzero"` // see ImageTable.skippedImages
 }
 
@@ -100,5 +103,15 @@ func (c cache) loadNotes(b *builder, t *tokenFile) bool {
 	b.notes = notes{}
 	encoded, err := os.ReadFile(c.notesPath(b.key))
 	return err == nil && json.Unmarshal(encoded, &b.notes) == nil && b.corpus.images.canReuse(b.notes.SkippedImages) &&
-		b.notes.Format == notesFormat && b.notes.TokensSum == t.tokensSum && b.notes.ReplyKey == b.replyKey
+		b.notes.Format == notesFormat && b.notes.TokensSum == t.tokensSum && b.notes.ReplyKey == b.replyKey &&
+		(b.notes.Rejected == "" || b.notes.RejectedIn == b.corpus.placesDigest())
+}
+
+// placesDigest tells apart corpora whose equal documents are in other files or lines, which the token file's key does not.
+func (c *corpus) placesDigest() string {
+	h := sha256.New()
+	for _, f := range c.files {
+		fmt.Fprintf(h, "%q %d\n", f.path, f.size)
+	}
+	return fmt.Sprintf("%x", h.Sum(nil))
 }

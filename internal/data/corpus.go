@@ -294,7 +294,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 	var d document
 	var failure error // of the first bad row, unless those are skipped
 	seen, probed := 0, 0
-	f.skipped, f.firstSkipped, p.input = 0, nil, in
+	f.skipped, p.input = badRows{}, in
 	delete(p.audits, f.path)
 	defer func() {
 		for _, name := range in.Corrections() {
@@ -349,7 +349,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 			} else if failure != nil {
 				return failure
 			}
-			f.skipped, f.firstSkipped = f.skipped+1, cmp.Or(f.firstSkipped, err)
+			f.skipped.add(err)
 			if p.onBadRow != nil && !p.onBadRow(row, err) {
 				p.aborted = errStop
 				return errStop
@@ -426,13 +426,12 @@ func (e skippableError) Error() string {
 func (c *corpus) logFormats() {
 	const maxNamed = 3
 	var formats []string
-	var firstSkipped error
 	names := map[string][]string{}
 	for _, f := range c.files {
 		if f.detected != "" && names[f.detected] == nil {
 			formats = append(formats, f.detected)
 		}
-		names[f.detected], firstSkipped = append(names[f.detected], f.name), cmp.Or(firstSkipped, f.firstSkipped)
+		names[f.detected] = append(names[f.detected], f.name)
 	}
 	for i, format := range formats {
 		if files := names[format]; len(files) > maxNamed {
@@ -444,7 +443,5 @@ func (c *corpus) logFormats() {
 	if len(formats) > 0 {
 		c.logOnce("", "data: detected %s", strings.Join(formats, "; "))
 	}
-	if firstSkipped != nil {
-		c.logOnce("", text.SkippedRows+"%s; the first is %v", text.Count(c.stats.Skipped, "bad row"), firstSkipped)
-	}
+	c.logSkipped()
 }

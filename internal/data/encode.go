@@ -36,7 +36,7 @@ type documentEncoder interface {
 func (b *builder) encodeBatch(x *batch) error {
 	x.ids = x.ids[:0]
 	x.entries = x.entries[:0]
-	x.rejected = nil
+	x.rejected = badRows{}
 	x.failures = map[int]error{}
 	x.omitted = omittedParts{}
 	for i := range x.docs {
@@ -63,7 +63,8 @@ func (b *builder) encodeBatch(x *batch) error {
 			} else if err != nil {
 				return d.file.blame(err)
 			}
-			ids, x.rejected = append(ids[:0], b.endOfText), d.Row.Bad(err)
+			ids = append(ids[:0], b.endOfText)
+			x.rejected.add(d.Row.Bad(err))
 			x.replies, x.forks = x.replies[:0], nil
 		}
 		e := entry{tokens: int64(len(ids)), forks: int64(len(x.forks))}

@@ -30,6 +30,15 @@ func (t *ImageTable) withSampleOf(ctx context.Context) *ImageTable {
 	return t
 }
 
+// chooseSample decides about the images of d. The reader calls it in the order of the rows, so that the workers' timing has no effect.
+func (t *ImageTable) chooseSample(d *document) {
+	if t != nil && t.sample != nil {
+		for _, image := range d.allImages() {
+			t.sample.includes(image.imageFile)
+		}
+	}
+}
+
 func (s *imageSample) includes(f *imageFile) bool {
 	if s == nil {
 		return true
@@ -74,12 +83,15 @@ func (t *ImageTable) canReuse(skippedImages bool) bool {
 	return !skippedImages || t != nil && t.sample != nil
 }
 
-// BadRowNotes names a row that was skipped during tokenizing, as one with a damaged image is, and says if others may have been missed.
+// HasUncheckedImages reports whether an estimate left out images that the run will verify.
+func (d *Data) HasUncheckedImages() bool { return d.found().SkippedImages }
+
+// BadRowNotes names the rows that were skipped during tokenizing, as one with a damaged image is, and says if others may have been missed.
 func (d *Data) BadRowNotes() (notes []string) {
 	if rejected := d.found().Rejected; rejected != "" {
 		notes = append(notes, "skipping rows such as "+rejected)
 	}
-	if d.found().SkippedImages {
+	if d.HasUncheckedImages() {
 		notes = append(notes, "only a sample of the images was checked for damage; the run checks all")
 	}
 	return notes

@@ -2,6 +2,7 @@ package data
 
 import (
 	"crypto/sha256"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -30,7 +31,7 @@ func TestRunVerifiesTheImagesThatAnEstimateSkipped(t *testing.T) {
 		sampledPixels = 0
 		d, err := Open(estimate, s, o)
 		must(t, err)
-		if notes := d.BadRowNotes(); len(notes) != 1 || !strings.Contains(notes[0], "only a sample") {
+		if notes := d.BadRowNotes(); !d.HasUncheckedImages() || len(notes) != 1 || !strings.Contains(notes[0], "only a sample") {
 			t.Errorf("the estimate has the notes %q", notes)
 		}
 		must(t, d.Close())
@@ -39,14 +40,46 @@ func TestRunVerifiesTheImagesThatAnEstimateSkipped(t *testing.T) {
 	}
 }
 
-func TestCacheHitNamesTheDamagedImage(t *testing.T) {
+func TestEveryDamagedImageIsNamedAtItsCurrentLine(t *testing.T) {
 	o := imageOptions(t)
-	s := imageSettings(t, o, "a.jsonl", imageRow(`["A.png"]`, "<image>q", "a")+imageRow(`["cut.png"]`, "<image>r", "b"))
-	s.SequenceLength, s.BadRows = 256, skipBadRows
-	writeBeside(t, s, "cut.png", testImages["D.png"][:len(testImages["D.png"])-20])
-	for _, cached := range []bool{false, true} {
-		if d, log := openLogged(t, s, o); d.Stats.Cached != cached || !strings.Contains(log, `a.jsonl:2: image "cut.png"`) {
-			t.Errorf("cached is %t, want %t; logged:\n%s", d.Stats.Cached, cached, log)
+	rows := func(names ...string) (all string) {
+		for _, name := range names {
+			all += imageRow(`["`+name+`.png"]`, "<image>"+name, "a")
 		}
+		return all
+	}
+	for _, prompts := range []bool{false, true} {
+		s := imageSettings(t, o, "a.jsonl", rows("missing", "absent", "A", "cut", "short"))
+		s.SequenceLength, s.BadRows = 256, skipBadRows
+		if prompts {
+			s = s.ForPrompts(8, "auto")
+		}
+		writeBeside(t, s, "cut.png", testImages["D.png"][:len(testImages["D.png"])-20])
+		writeBeside(t, s, "short.png", testImages["D.png"][:len(testImages["D.png"])-21])
+		check := func(cached bool, lines map[string]int) {
+			t.Helper()
+			d, log := openLogged(t, s, o)
+			for name, line := range lines {
+				if d.Stats.Cached != cached || !strings.Contains(log, fmt.Sprintf(`a.jsonl:%d: image "%s.png"`, line, name)) {
+					t.Errorf("%s: cached is %t, want %t; logged:\n%s", name, d.Stats.Cached, cached, log)
+				}
+			}
+		}
+		check(false, map[string]int{"missing": 1, "absent": 2, "cut": 4, "short": 5})
+		check(true, map[string]int{"missing": 1, "absent": 2, "cut": 4, "short": 5})
+		writeBeside(t, s, "a.jsonl", rows("A", "cut", "short"))
+		check(false, map[string]int{"cut": 2, "short": 3})
+	}
+}
+
+func TestImageSampleFollowsTheOrderOfRows(t *testing.T) {
+	table := (&ImageTable{}).withSampleOf(sample.With(t.Context(), sample.New(t.Context(), 1, nil)))
+	var files [2]imageFile
+	for i := range files {
+		files[i].Width, files[i].Height, files[i].Hash[0] = int(sampledPixels), 1, 1
+		table.chooseSample(&document{images: []rowImage{{imageFile: &files[i]}}})
+	}
+	if table.sample.includes(&files[1]) || !table.sample.includes(&files[0]) {
+		t.Error("the sample has the image that a worker reached first")
 	}
 }

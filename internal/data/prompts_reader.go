@@ -38,8 +38,8 @@ type promptReader struct {
 
 // skippedRows are the rows of a file that were decoded, but could not be rendered.
 type skippedRows struct {
-	count int
-	first error // nil if the decoder skipped an earlier row
+	badRows
+	areFirst bool // the decoder has skipped no row before the first of them
 }
 
 // heldMessage is a call of logOnce that waits for the end of the pass.
@@ -127,8 +127,11 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 		f := &r.files[i]
 		r.notes.Account.LeaveOut(rowcount.Bad, skipped.count)
 		r.notes.Files[i].MixesSplits = r.decoderOf(f.source).mixesSplits
-		f.firstSkipped = cmp.Or(skipped.first, f.firstSkipped)
-		r.notes.Skipped += f.skipped + skipped.count
+		if skipped.areFirst {
+			f.skipped, skipped.badRows = skipped.badRows, f.skipped
+		}
+		f.skipped.merge(skipped.badRows)
+		r.notes.Skipped += f.skipped.count
 	}
 	r.stats.Skipped = r.notes.Skipped
 	r.logFormats()
@@ -177,7 +180,8 @@ func (r *promptReader) eachBatch(ctx context.Context, submit func(*promptBatch))
 	x, meter := newBatch(), newMeter(ctx, "read", 0, r.log)
 	err := r.each(ctx, func(d *document) error {
 		meter.add(d.Size())
-		x.rows = append(x.rows, pendingPrompt{document: *d, followsSkipped: d.file.skipped > 0})
+		r.images.chooseSample(d)
+		x.rows = append(x.rows, pendingPrompt{document: *d, followsSkipped: d.file.skipped.count > 0})
 		x.size += len(d.Row.JSON()) + len(d.images)*promptBatchBytes/batchImages
 		if x.size >= promptBatchBytes || len(x.rows) == promptBatchRows {
 			submit(x)
@@ -292,10 +296,8 @@ func (r *promptReader) skip(p *pendingPrompt, err error) error {
 		return p.file.blame(fatal)
 	}
 	skipped := &r.skipped[r.fileNumbers[p.file]]
-	if skipped.count == 0 && !p.followsSkipped {
-		skipped.first = err
-	}
-	skipped.count++
+	skipped.areFirst = skipped.areFirst || !p.followsSkipped
+	skipped.add(err)
 	return nil
 }
 

@@ -132,7 +132,10 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 					return failure
 				case probe.add(d.file, failure):
 					return errStop
-				case probe.failed(), err != nil && !yieldsBadRows:
+				case probe.failed():
+					return nil
+				case err != nil && !yieldsBadRows:
+					d.file.skipped.add(err)
 					return nil
 				}
 				if r.Scored && !c.readsChoices && !s.Tools {
@@ -160,6 +163,9 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 			c.log = r.Log
 			if r.Scored {
 				c.refusals, c.isTask = new([]error), true
+			}
+			if !yieldsBadRows {
+				c.logSkipped()
 			}
 			c.reportColumns()
 			if err := c.refused(); err != nil {

@@ -159,9 +159,9 @@ func (n rowCounts) report(c *corpus) {
 func (p *pass) whyUnusable(f *file) error {
 	n := &f.counts
 	switch items := n.missing[rowdecode.UnansweredItem].rows; {
-	case f.firstSkipped != nil && p.onBadRow != nil:
-	case f.firstSkipped != nil:
-		return f.firstSkipped
+	case f.skipped.count > 0 && p.onBadRow != nil:
+	case f.skipped.count > 0:
+		return f.skipped.named[0]
 	case items > 0:
 		return fmt.Errorf("data.template.completion: is empty for all %s of %s; check the path of the answer", text.Count(items, "item"), f.path)
 	case n.missing[rowdecode.EmptyLeftOut].rows > 0:
@@ -202,8 +202,8 @@ func (p *pass) judgeFiles(results []error) error {
 			err = skippable
 		} else if err == nil && total.usable == 0 {
 			err = p.whyUnusable(f)
-		} else if err == nil && f.counts.usable == 0 && f.skipped > 1 {
-			p.corpus.logOnce(f.source.prefix(), "warning: skipped all rows of a file: %v", f.firstSkipped)
+		} else if err == nil && f.counts.usable == 0 && f.skipped.count > 1 {
+			p.corpus.logOnce(f.source.prefix(), "warning: skipped all rows of a file: %v", f.skipped.named[0])
 		}
 		if err != nil && len(errs) == maxListed {
 			return errors.Join(append(errs, f.blame(errors.New("more files have errors")))...)

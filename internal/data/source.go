@@ -43,12 +43,11 @@ type file struct {
 	maxScale float64 // the same for all files, whatever data.max_bytes is
 
 	// Results of the last pass.
-	checksum     uint64 // 0 before the first
-	detected     string
-	textBytes    int64 // of a plain-text file
-	skipped      int
-	firstSkipped error
-	counts       rowCounts
+	checksum  uint64 // 0 before the first
+	detected  string
+	textBytes int64 // of a plain-text file
+	skipped   badRows
+	counts    rowCounts
 
 	convention *boxes.Convention // of its coordinates, if those are converted
 }

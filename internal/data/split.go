@@ -222,7 +222,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		return errEmpty(c.settings.Path, len(c.files))
 	}
 	for _, f := range c.files {
-		c.stats.Skipped += f.skipped
+		c.stats.Skipped += f.skipped.count
 		c.stats.EmptyAnswers += f.counts.emptyAnswers()
 	}
 	c.account = c.countRead()

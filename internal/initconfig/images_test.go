@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"image"
+	"image/png"
 	"regexp"
 	"strings"
 	"testing"
@@ -84,6 +86,27 @@ func TestImages(t *testing.T) {
 	if _, err := New(t.Context(), Options{Model: "text-model", Data: []string{"set/rows.jsonl"}}, t.Logf); err == nil ||
 		!strings.Contains(err.Error(), "reads only text") {
 		t.Errorf("for a model of text, got %v", err)
+	}
+}
+
+func TestInitSkipsBadRowsIfItChecksOnlySomeImages(t *testing.T) {
+	testtier.Long(t)
+	enterTempDir(t)
+	must(t, hubmodel.Write("model", 2))
+	must(t, hubmodel.AddImageSupport("model"))
+	var photo strings.Builder
+	must(t, png.Encode(&photo, image.NewGray(image.Rect(0, 0, 4000, 3000))))
+	for i := range 24 {
+		writeFile(t, fmt.Sprintf("%d.png", i), fmt.Sprint(&photo, i))
+	}
+	for rows, want := range map[int]bool{4: false, 24: true} {
+		writeFile(t, "rows.jsonl", repeatRow(`{"image": "%d.png", "question": "Q", "answer": "%[1]d"}`, rows))
+		written, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}, Set: []string{"data.images.max_tokens=16"}}, t.Logf)
+		must(t, err)
+		if got := strings.Contains(string(written.YAML()), "bad_rows: skip"); got != want {
+			t.Errorf("%d photos: skipping is %t, want %t", rows, got, want)
+		}
+		written.Close()
 	}
 }
 
