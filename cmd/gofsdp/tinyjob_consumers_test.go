@@ -73,6 +73,7 @@ func (r *tinyJob) compareConsumers() consumer {
 	}
 	r.mustRun("checkpoint", "export", saved, "runs/job/exported", "--precision", "f32") // outside its run, an export has no prompts
 	r.writeScoredRows()
+	r.mustRun("eval", "runs/job", "--held-out", "--limit", "1") // it must recognize the run's split
 	want := r.useModel("checkpoint export", "runs/job/exported")
 	if r.grpo() {
 		want.reward = gjson.Get(r.mustRun("eval", "runs/job/exported", "prompts.jsonl", "--json", r.rewardFlag()), "reward.mean").Float()
