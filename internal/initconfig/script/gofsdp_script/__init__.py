@@ -1,5 +1,7 @@
 """Runs a training script until it calls Trainer.train(), without weights, and saves the job for gofsdp init.
 
-start.py runs the script. devices.py, models.py, guards.py and unsloth.py patch libraries as the script imports them.
-trainers.py stops at train(), where inspection.py, rows.py and rewards.py describe the job. script.go reads the result.
+start.py runs the script, or notebook.py the cells that cells.py translates.
+devices.py, models.py, guards.py and unsloth.py patch libraries as the script imports them.
+trainers.py stops at train(), where inspection.py, lora.py, rows.py and rewards.py describe the job.
+script.go reads the result.
 """
