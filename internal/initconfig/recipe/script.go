@@ -209,7 +209,7 @@ func (s pythonScript) carryTokenizer(r *Recipe) {
 			return
 		}
 	}
-	r.carryNewTokens("add_tokens", added)
+	r.carryNewTokens("add_tokens", s.withoutUnusedPad(r, added))
 	if rows := s.Model.Resized; rows > 0 && rows < r.model.Config.Vocab {
 		r.differs("resize_token_embeddings", "the model keeps its %d rows, of which the script removes %d unused ones",
 			r.model.Config.Vocab, r.model.Config.Vocab-rows)
@@ -218,6 +218,23 @@ func (s pythonScript) carryTokenizer(r *Recipe) {
 	if source := s.Tokenizer.Template; source != "" && r.options.ChatTemplate == "" && (err != nil || own.Source() != source) {
 		r.set("data.chat_template", r.writeFile("template.jinja", source), "the script's template; the export gets it")
 	}
+}
+
+// withoutUnusedPad drops the pad token that Unsloth adds, unless a row has it or a later token's id depends on it.
+func (s pythonScript) withoutUnusedPad(r *Recipe, added []string) []string {
+	id := s.Tokenizer.UnslothPad
+	if id == 0 || !slices.Contains(added, s.Tokenizer.Added[id]) {
+		return added
+	}
+	isUsed, err := r.result.HasToken(id)
+	if err != nil {
+		r.fail("train_dataset", "%v", err)
+	}
+	if len(added) == 1 && !isUsed {
+		return nil
+	}
+	r.differs("", "Unsloth's pad token %q is among the new tokens, because the rows' ids depend on it", s.Tokenizer.Added[id])
+	return added
 }
 
 // carryRows names the files that the script's rows become.

@@ -267,6 +267,14 @@ func TestScriptRefusalsNameTheirLines(t *testing.T) {
 	})
 }
 
+func TestScriptChangesToAdaptersAreCarriedOrRefused(t *testing.T) {
+	testtier.Full(t)
+	enterScripts(t, "1.20")
+	got, err := importScript(t, "python lora_changes.py")
+	must(t, err)
+	wantImport(t, got, map[string]string{"train.lora.rank": "4", "train.lora.alpha": "32", "train.lora.dropout": "0.25"})
+}
+
 func TestScriptRewardsScoreAsTheOriginals(t *testing.T) {
 	for _, release := range []string{"1.20", "0.22"} {
 		t.Run(release, func(t *testing.T) {
@@ -321,6 +329,33 @@ func TestScriptWithUnslothGetsItsJobForGPUs(t *testing.T) {
 		enterScripts(t, "unsloth")
 		_, _ = wantRefusals(t, "unsloth_refused.py")
 	})
+}
+
+// writeTiedModelWithoutPad changes Qwen2.5-tiny, so that Unsloth finds no token to pad with.
+func writeTiedModelWithoutPad(t *testing.T) {
+	rename := strings.NewReplacer("endoftext", "end", `"model_type"`, `"tie_word_embeddings": true, "model_type"`)
+	for _, file := range []string{"Qwen2.5-tiny/config.json", "Qwen2.5-tiny/tokenizer.json"} {
+		content, err := os.ReadFile(file)
+		must(t, err)
+		writeFile(t, file, rename.Replace(string(content)))
+	}
+	writeFile(t, "Qwen2.5-tiny/tokenizer_config.json", `{"eos_token": "<|im_end|>", "pad_token": null, "unk_token": null}`)
+}
+
+func TestScriptWithUnslothGetsItsNewTokens(t *testing.T) {
+	for flag, want := range map[string]string{"": "[]", "--add": "[<｜PAD▁TOKEN｜> <sum> </sum>]"} {
+		t.Run(flag, func(t *testing.T) {
+			testtier.Full(t)
+			enterScripts(t, "unsloth")
+			writeTiedModelWithoutPad(t)
+			got, err := importScript(t, "python unsloth_tokens.py "+flag)
+			must(t, err)
+			wantImport(t, got, map[string]string{"train.new_tokens": want}, "the embedding and the head stay tied")
+			if strings.Contains(got.report, "Unsloth's pad token") != (flag != "") {
+				t.Errorf("the report must name Unsloth's pad token only if it is kept:\n%s", got.report)
+			}
+		})
+	}
 }
 
 func TestScriptWithImagesTrainsGRPO(t *testing.T) {

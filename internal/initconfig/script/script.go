@@ -115,6 +115,7 @@ type LoRA struct {
 type Tokenizer struct {
 	Template      string
 	Added, Sample map[int32]string // all added tokens, and some of the others
+	UnslothPad    int32            `json:"unsloth_pad"` // the added token with which Unsloth's loader pads, or 0
 }
 
 // Rows describes the saved rows.
@@ -192,6 +193,37 @@ func (c Command) process(ctx context.Context, start string) *exec.Cmd {
 			fmt.Sprint("WORLD_SIZE=", n), fmt.Sprint("LOCAL_WORLD_SIZE=", n))
 	}
 	return cmd
+}
+
+// HasToken reports whether a list of token ids in the saved rows has id.
+func (r *Result) HasToken(id int32) (bool, error) {
+	for _, name := range []string{TrainFile, ValidationFile} {
+		if found, err := fileHasToken(filepath.Join(r.Rows, name), id); found || err != nil && !errors.Is(err, os.ErrNotExist) {
+			return found, err
+		}
+	}
+	return false, nil
+}
+
+func fileHasToken(path string, id int32) (bool, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return false, err
+	}
+	defer file.Close()
+	for decoder := json.NewDecoder(file); decoder.More(); {
+		var row map[string]json.RawMessage
+		if err := decoder.Decode(&row); err != nil {
+			return false, err
+		}
+		for key, value := range row {
+			var ids []int32
+			if strings.HasSuffix(key, "_ids") && json.Unmarshal(value, &ids) == nil && slices.Contains(ids, id) {
+				return true, nil
+			}
+		}
+	}
+	return false, nil
 }
 
 // Libraries names the releases that the script ran on.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import dis
 import functools
 import os
@@ -12,7 +11,7 @@ from collections.abc import Iterator
 from types import CodeType, FunctionType
 from typing import Any
 
-from . import models, origin, session
+from . import lora, models, origin, session
 
 # The methods of a trainer that only build, log, save or evaluate. An own train() has called the trainer's by now.
 REPLACEABLE = re.compile(
@@ -24,14 +23,9 @@ HARMLESS_CONFIG = re.compile(
     r"_.*|.*_token_id|(torch_)?dtype|use_cache|vocab_size|pretraining_tp|architectures|transformers_version|model_type"
     r"|quantization_config|return_dict|output_(attentions|hidden_states)|id2label|label2id|max_length|use_flash_attn"
 )
-# The attributes of a module that trainers set, or that follow a resized embedding.
+# The attributes of a module that trainers set, or that follow a resized or tied embedding.
 HARMLESS_ATTRIBUTE = re.compile(
-    r"_.*|training|gradient_checkpointing|p|name_or_path|vocab_size|num_embeddings|out_features|padding_idx"
-)
-CARRIED_LORA = frozenset(
-    "r lora_alpha lora_dropout use_rslora target_modules exclude_modules layers_to_transform layers_pattern task_type "
-    "modules_to_save peft_type peft_version base_model_name_or_path revision inference_mode auto_mapping runtime_config "
-    "init_lora_weights ensure_weight_tying".split()
+    r"_.*|training|gradient_checkpointing|p|name_or_path|vocab_size|num_embeddings|(in|out)_features|padding_idx"
 )
 TRAINING_LIBRARIES = ("torch", "transformers", "trl", "peft", "accelerate")
 FUNCTION_TYPES = (FunctionType, staticmethod, classmethod, property, functools.partial)
@@ -190,13 +184,8 @@ def changed_settings(stored: dict[str, Any], now: dict[str, Any]) -> Iterator[st
             yield name
 
 
-def own_name(name: str) -> str:
-    """Returns the name that a parameter or a module has without PEFT's wrappers."""
-    return re.sub(r"\.(base_layer|original_module|modules_to_save\.\w+|token_adapter)(?=\.|$)", "", name)
-
-
 def check_weights(base: Any, source: models.Source) -> None:
-    own = {own_name(name): value for name, value in base.named_parameters() if "lora_" not in name}
+    own = {models.own_name(name): value for name, value in base.named_parameters() if "lora_" not in name}
     tables = [name for name in own if name.endswith(("embed_tokens.weight", "lm_head.weight"))]
     shapes = {name: tuple(value.shape) for name, value in own.items()}
     changed = [name for name in {**source.shapes, **shapes} if source.shapes.get(name) != shapes.get(name)]
@@ -216,46 +205,11 @@ def check_layers(base: Any, source: models.Source) -> None:
         if not path or type(layer).__module__.startswith("peft."):
             continue
         now = models.describe_layer(layer)
-        for name, value in source.layers.get(own_name(path), {}).items():
+        for name, value in source.layers.get(models.own_name(path), {}).items():
             if now.get(name) != value and not HARMLESS_ATTRIBUTE.fullmatch(name):
-                changed.setdefault(name, own_name(path))
+                changed.setdefault(name, models.own_name(path))
     for name, path in changed.items():
         session.refuse("model", f"the script changes the {name} of {path}", source.place)
-
-
-def describe_lora(model: Any, base: Any) -> dict[str, Any] | None:
-    configs = getattr(model, "peft_config", None)
-    if not configs:
-        return None
-    names = model.active_adapters() if callable(model.active_adapters) else model.active_adapters
-    config, place = configs[names[0]], base.gofsdp_source.place
-    if type(config).__name__ != "LoraConfig" or len(names) > 1:
-        session.stop("peft_config", f"{type(config).__name__} is not supported; the run trains one LoRA adapter")
-    default = type(config)()
-    for field in dataclasses.fields(config):
-        value = getattr(config, field.name)
-        if field.name not in CARRIED_LORA and value and value != getattr(default, field.name):
-            session.refuse(field.name, "only plain LoRA is supported, and the LoraConfig has this setting", place)
-    continued = vars(model).get("gofsdp_adapters", {}).get(names[0], "")
-    if config.init_lora_weights == "gaussian" and not continued:
-        session.differ("init_lora_weights", "the matrices A start from PEFT's default distribution")
-    elif config.init_lora_weights not in (True, "gaussian"):
-        session.refuse("init_lora_weights", f"{config.init_lora_weights} is not supported, only the default", place)
-    suffix = f".lora_A.{names[0]}.weight"
-    trained = [name for name, value in base.named_parameters() if value.requires_grad]
-    adapted = [own_name(name.removesuffix(suffix)) for name in trained if name.endswith(suffix)]
-    if any("lora_embedding" in name for name in trained):
-        session.refuse("target_modules", "the embedding cannot get an adapter; use modules_to_save", place)
-    if not adapted:
-        session.refuse("peft_config", "no adapter is trained; load it with is_trainable=True", place, fatal=True)
-    return {
-        "rank": config.r,
-        "alpha": config.lora_alpha,
-        "dropout": config.lora_dropout,
-        "rank_stabilized": config.use_rslora,
-        "modules": adapted,
-        "continued": continued,
-    }
 
 
 def describe_model(model: Any) -> dict[str, Any]:
@@ -273,7 +227,7 @@ def describe_model(model: Any) -> dict[str, Any]:
     trained: dict[str, bool] = {}
     for name, value in base.named_parameters():
         if "lora_" not in name:
-            trained[own_name(name)] = trained.get(own_name(name), False) or value.requires_grad
+            trained[models.own_name(name)] = trained.get(models.own_name(name), False) or value.requires_grad
     return {
         "name": source.name,
         "revision": source.revision,
@@ -283,7 +237,7 @@ def describe_model(model: Any) -> dict[str, Any]:
         "resized": source.resized,
         "trained": [name for name in trained if trained[name]],
         "frozen": [name for name in trained if not trained[name]],
-        "lora": describe_lora(model, base),
+        "lora": lora.describe(model, base),
     }
 
 
@@ -330,5 +284,6 @@ def describe_tokenizer(tokenizer: Any) -> dict[str, Any]:
     return {
         "template": tokenizer.chat_template if isinstance(tokenizer.chat_template, str) else "",
         "added": added,
+        "unsloth_pad": next((index for index in added if added[index] in models.unsloth_pad_tokens), 0),
         "sample": {index: text for index, text in tokens.items() if text.isascii() and text.isalpha()},
     }

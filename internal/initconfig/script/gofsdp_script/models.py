@@ -16,6 +16,7 @@ from .patching import after_import, skip, wrap
 HUB_OPTIONS = ("cache_dir", "revision", "subfolder", "token", "local_files_only")
 WEIGHT_FILES = ["*.safetensors", "*.bin", "*.pt", "*.pth", "*.gguf", "*.onnx"]
 tokenizers: list[Any] = []  # in the order of loading; a plain Trainer often holds none
+unsloth_pad_tokens: set[str] = set()  # of the tokenizers that Unsloth has loaded; it adds one where none fits
 PLACEHOLDER = "gofsdpplaceholder"  # one word in lower case, which survives a script's cleaning of a reply
 generations: list[str] = []  # the script's line, for each prompt that it has generated from
 
@@ -44,6 +45,11 @@ def resolve_name(name: Any) -> str:
     path = os.path.abspath(name)
     cached = re.search(r"/models--([^/]+?)--([^/]+)/snapshots/(\w+)$", path)
     return f"{cached[1]}/{cached[2]}@{cached[3]}" if cached else path
+
+
+def own_name(name: str) -> str:
+    """Returns the name that a parameter or a module has without PEFT's wrappers."""
+    return re.sub(r"\.(base_layer|original_module|modules_to_save\.\w+|token_adapter)(?=\.|$)", "", name)
 
 
 def quantization(config: Any, options: dict[str, Any]) -> tuple[int, str]:
@@ -223,6 +229,18 @@ def patch_merging(module: Any) -> None:
 
     wrap(module.LoraModel, "merge_and_unload", merge)
     wrap(module.LoraModel, "merge_adapter", refuse_loading)
+
+
+@after_import("trl.trainer.utils")
+def patch_dropout(module: Any) -> None:
+    """Marks the layers in which a trainer's disable_dropout, and not the script, has turned the dropout off."""
+
+    def disable(original: Any, model: Any) -> None:
+        original(model)
+        for layer in model.modules():
+            layer.gofsdp_dropout_disabled = True
+
+    wrap(module, "disable_dropout_in_model", disable)
 
 
 @after_import("huggingface_hub._snapshot_download")

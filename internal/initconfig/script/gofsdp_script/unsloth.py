@@ -11,7 +11,7 @@ import sys
 import warnings
 from typing import Any
 
-from . import guards, origin, session, trainers
+from . import guards, models, origin, session, trainers
 from .patching import after_import, skip, wrap
 
 LOADERS = ("FastLanguageModel", "FastModel")  # FastVisionModel and FastTextModel inherit from FastModel
@@ -69,6 +69,23 @@ def patch_untrained_tokens(module: Any) -> None:
     wrap(module, "fix_untrained_tokens", note)
 
 
+@after_import("unsloth_zoo.tokenizer_utils")
+def patch_new_tokens(module: Any) -> None:
+    """add_new_tokens reads the embedding. The run initializes the new rows itself, so only their shape matters."""
+
+    def mean_rows(_: Any, model: Any, *args: Any, **options: Any) -> tuple[Any, Any]:
+        return model.get_input_embeddings().weight[0].detach(), model.get_output_embeddings().weight[0].detach()
+
+    def check_existing(original: Any, *args: Any, **options: Any) -> Any:
+        try:
+            return original(*args, **options)
+        except (RuntimeError, NotImplementedError):
+            session.stop("weights", "add_new_tokens reads weights if no token is new; remove the call")
+
+    wrap(module, "mean_of_trained_tokens", mean_rows)
+    wrap(module, "_existing_tokens_need_training", check_existing)
+
+
 @after_import("unsloth.save")
 def guard_saving(module: Any) -> None:
     for name in list(vars(module)):
@@ -88,6 +105,8 @@ def check_options(original: Any, *args: Any, **options: Any) -> Any:
 def load_model(original: Any, *args: Any, **options: Any) -> Any:
     options.pop("fast_inference", None)  # vLLM
     loaded = check_options(original, *args, **options)
+    if pad := getattr(getattr(loaded[1], "tokenizer", loaded[1]), "pad_token", None):
+        models.unsloth_pad_tokens.add(pad)
     wrap(sys.modules["transformers.trainer"].Trainer, "__init__", trainers.construct)  # Unsloth may have rebuilt it
     return loaded
 
