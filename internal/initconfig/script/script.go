@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -186,6 +187,8 @@ func (c Command) process(ctx context.Context, start string) *exec.Cmd {
 	for name, value := range c.Env {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}
+	// The rewards' file sets those of the command's variables that a reward reads.
+	cmd.Env = append(cmd.Env, "GOFSDP_COMMAND_VARIABLES="+strings.Join(slices.Collect(maps.Keys(c.Env)), " "))
 	// The launcher's variables would make libraries look for DeepSpeed or a GPU.
 	cmd.Env = append(cmd.Env, "ACCELERATE_USE_CPU=true", "ACCELERATE_USE_DEEPSPEED=false", "ACCELERATE_USE_FSDP=false")
 	if n := c.Processes; n > 0 {

@@ -1,0 +1,34 @@
+"""Each line that ends with a key is refused under that key."""
+
+import base64
+import enum
+import importlib
+import os
+import sys
+import urllib.parse
+
+from datasets import Dataset
+from transformers import AutoTokenizer
+from trl import GRPOConfig, GRPOTrainer
+
+sys.path.append("reward_lib")
+KEYS = os.environ["GEMINI_API_KEYS"].split(",")
+BASIC = base64.b64encode(f"me:{os.environ['PGPASSWORD']}".encode()).decode()
+QUOTED = urllib.parse.quote(os.environ["DB_PASSWORD"])
+PASSWORD = urllib.parse.urlparse(os.environ["DATABASE_URL"]).password
+BYTES = os.environ["JUDGE_API_KEY"].encode()
+Color = enum.Enum("Color", "RED")
+tokenizer = AutoTokenizer.from_pretrained("test/tiny")
+tokenizer.add_tokens(["<sum>"])
+rewards = [
+    lambda **_: KEYS,  # reward_funcs
+    lambda **_: BASIC,  # reward_funcs
+    lambda **_: QUOTED,  # reward_funcs
+    lambda **_: PASSWORD,  # reward_funcs
+    lambda **_: BYTES,  # reward_funcs
+    lambda **_: Color(1),  # reward_funcs
+    lambda **_: tokenizer.encode("<sum>"),  # reward_funcs
+    lambda **_: importlib.import_module("grader"),  # reward_funcs
+]
+rows = Dataset.from_dict({"prompt": ["One", "Two", "Three", "Four"]})
+GRPOTrainer("Qwen2.5-tiny", rewards, GRPOConfig("out"), rows).train()
