@@ -18,7 +18,8 @@ PASSWORD_NAME = re.compile(r"passw(or)?d|passphrase|_(pwd|pass)$", re.IGNORECASE
 SECRET_NAME = re.compile(PASSWORD_NAME.pattern + r"|secret|(api|access|private)[_-]?key|token(_?\d+)?$", re.IGNORECASE)
 # These may also name an option, such as ANSWER_KEY=solution.
 VAGUE_NAME = re.compile(r"(token|key|credential|auth|authorization|header|cookie|webhook(_url)?)s?(_?\d+|_id)?$", re.IGNORECASE)
-WORDS = re.compile(r"(([A-Z]?[a-z]{1,14}|[A-Z]{1,14})\d{0,2}(\W|_|$)+|\d{1,4}(\W|_|$)+)+")
+OPTION = re.compile(r"[a-z_]+")
+WORDS = re.compile(r"[\W_]*(([A-Z]?[a-z]{1,14}|[A-Z]{1,14})\d{0,2}(\W|_|$)+|\d{1,4}(\W|_|$)+)*")
 # A switch, a model's token or a path. A base64 key may start with a slash too.
 HARMLESS = re.compile(r"(?i:true|false|none)|<.*>|\[\w+\]|(/[a-z_.-]+|/Users|~|\.\.?)(/.*)?|[\w./-]+\.(json|ya?ml|pem|key|txt)")
 RANDOM_TEXT = re.compile(r"(?=[A-Za-z]*\d)(?=\d*[A-Za-z])[A-Za-z0-9]{20,}")
@@ -58,7 +59,7 @@ def is_secret(name: str, value: str) -> bool:
         return True
     if len(value) < (MIN_PASSWORD_LENGTH if PASSWORD_NAME.search(name) else MIN_LENGTH) or HARMLESS.fullmatch(value):
         return False
-    return bool(SECRET_NAME.search(name) or RANDOM_TEXT.search(value) or VAGUE_NAME.search(name) and not WORDS.fullmatch(value))
+    return bool(SECRET_NAME.search(name) or RANDOM_TEXT.search(value) or VAGUE_NAME.search(name) and not OPTION.fullmatch(value))
 
 
 def fragments(secret: str) -> Iterator[str]:
@@ -68,7 +69,7 @@ def fragments(secret: str) -> Iterator[str]:
         if len(core) >= MIN_LENGTH and not WORDS.fullmatch(core):
             yield core
             windows = (core[start : start + FRAGMENT_LENGTH] for start in range(len(core) - FRAGMENT_LENGTH + 1))
-            yield from (window for window in windows if not WORDS.fullmatch(window.strip("/._-")))
+            yield from (window for window in windows if not WORDS.fullmatch(window))
 
 
 def decodings(text: str) -> Iterator[str]:
@@ -93,9 +94,9 @@ class Secrets:
     def __init__(self, script: str) -> None:
         """A password such as "test" occurs by chance, so it counts only if the script's source names its variable."""
         self.variables: dict[str, str] = {}  # by their values; of several, the earliest that the script names
-        values = [*notebook_secrets.items(), *history, *os.environ.items()]
-        for name, value in sorted(values, key=lambda variable: variable[0] not in script):
-            if is_secret(name, value) and (name in script or not WORDS.fullmatch(value)):
+        values, script = [*notebook_secrets.items(), *history, *os.environ.items()], script.lower()
+        for name, value in sorted(values, key=lambda variable: variable[0].lower() not in script):
+            if is_secret(name, value) and (name.lower() in script or not WORDS.fullmatch(value)):
                 self.variables.setdefault(value, name)
         self.whole = any_of(set(self.variables))
         self.parts = any_of({part for value in self.variables for part in fragments(value)})
@@ -113,7 +114,8 @@ class Secrets:
         text = value.decode("latin-1") if isinstance(value, bytes) else value
         if not isinstance(text, str):
             return
-        is_named = SECRET_NAME.search(name) or VAGUE_NAME.search(name) and not WORDS.fullmatch(text)
+        ends_like_secret = any(match.end() == len(name) for match in SECRET_NAME.finditer(name))  # unlike secret_words_file
+        is_named = ends_like_secret or (SECRET_NAME.search(name) or VAGUE_NAME.search(name)) and not WORDS.fullmatch(text)
         if KNOWN_FORMAT.search(text) or is_named and LITERAL_SECRET.fullmatch(text) and not HARMLESS.fullmatch(text):
             raise Credential(text)
         for decoded in decodings(text):

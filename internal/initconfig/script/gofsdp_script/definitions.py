@@ -222,6 +222,8 @@ class Relocator(ast.NodeTransformer):
         if module := self.module(node):
             self.submodules.add(module.__name__)
         base = self.variable(node.value)
+        if base and base.value is sys and node.attr == "argv":
+            raise Unwritable("it reads the script's sys.argv")
         node.value = self.reference(base, node.attr) if base else self.visit(node.value)
         return node
 
@@ -245,6 +247,8 @@ class Relocator(ast.NodeTransformer):
         first = node.args[0].value if node.args and isinstance(node.args[0], ast.Constant) else None
         if called in ("import_module", "__import__") and isinstance(first, str) and is_own_import(first):
             raise Unwritable(f"it imports {first} without an import statement")
+        if ast.unparse(node) == "globals()":
+            raise Unwritable("it uses the script's globals()")
         is_in_inner_class = any(isinstance(scope.node, ast.ClassDef) for scope in self.scopes)
         if ast.unparse(node) == "super()" and "__class__" in self.cells and not is_in_inner_class:
             node.args = [ast.Name(name, ast.Load()) for name in ("__class__", self.function.__code__.co_varnames[0])]

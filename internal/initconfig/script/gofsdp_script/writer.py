@@ -45,6 +45,10 @@ def named_literals(tree: ast.AST) -> Iterator[tuple[str, Any]]:
         elif isinstance(node, ast.keyword | ast.Assign) and isinstance(node.value, ast.Constant):
             name = node.arg or "" if isinstance(node, ast.keyword) else ast.unparse(node.targets[0])
             yield name.rpartition(".")[2], node.value.value
+        elif isinstance(node, ast.Dict):
+            for key, item in zip(node.keys, node.values, strict=True):
+                if isinstance(key, ast.Constant) and isinstance(item, ast.Constant):
+                    yield str(key.value), item.value
 
 
 def is_plain_object(value: Any) -> bool:

@@ -29,6 +29,8 @@ rewards = [
     lambda **_: Color(1),  # reward_funcs
     lambda **_: tokenizer.encode("<sum>"),  # reward_funcs
     lambda **_: importlib.import_module("grader"),  # reward_funcs
+    lambda **_: globals().get("KEYS"),  # reward_funcs
+    lambda **_: "--strict" in sys.argv,  # reward_funcs
 ]
 rows = Dataset.from_dict({"prompt": ["One", "Two", "Three", "Four"]})
 GRPOTrainer("Qwen2.5-tiny", rewards, GRPOConfig("out"), rows).train()

@@ -138,12 +138,12 @@ SECRETS = [os.environ[name] for name in ("AZURE_OPENAI_APIKEY", "PGPASSWORD", "J
 COLAB = userdata.get("gemini")
 COLUMN = os.environ["ANSWER_KEY"]
 MODEL_TOKEN = "<|im_end|>"
-keys = ["question_1_in_english"]
+keys, secret_words_file = ["question_1_in_english"], "data/words_2024.csv"
 
 
 def judge(completions, **kwargs):
     secrets = [HEADERS, DSN, SECRETS, COLAB, userdata.get("gemini"), os.getenv("JUDGE_AUTH")]
-    return [base64.b16encode(repr(secrets).encode()).decode(), COLUMN, MODEL_TOKEN, keys]
+    return [base64.b16encode(repr(secrets).encode()).decode(), COLUMN, MODEL_TOKEN, keys, secret_words_file]
 
 
 REWARDS = [classes, change, observe, within(1, 2), process, judge]
