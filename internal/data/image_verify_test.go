@@ -66,6 +66,12 @@ func TestEveryDamagedImageIsNamedAtItsCurrentLine(t *testing.T) {
 			}
 		}
 		check(false, map[string]int{"missing": 1, "absent": 2, "cut": 4, "short": 5})
+		if d, _ := openLogged(t, s, o); !prompts {
+			var histogram strings.Builder
+			if d.file.writeHistogram(&histogram); strings.Contains(histogram.String(), "min 1,") {
+				t.Errorf("the lengths count the skipped rows:%s", &histogram)
+			}
+		}
 		check(true, map[string]int{"missing": 1, "absent": 2, "cut": 4, "short": 5})
 		writeBeside(t, s, "a.jsonl", rows("A", "cut", "short"))
 		check(false, map[string]int{"cut": 2, "short": 3})

@@ -225,8 +225,7 @@ func (t *tokenFile) writeHistogram(b *strings.Builder) {
 	const barWidth = 40
 	bucket := func(length int64) int { return bits.Len64(uint64(length - 1)) }
 	var counts [64]int
-	shortest := t.storedEntry(0).tokens
-	longest := t.storedEntry(0).tokens
+	shortest, longest := int64(t.tokens), int64(1)
 	peak := 0
 	tokens, documents := int64(t.tokens), t.documents
 	for doc := range int32(t.documents) {
@@ -235,6 +234,10 @@ func (t *tokenFile) writeHistogram(b *strings.Builder) {
 			continue
 		}
 		n := t.storedEntry(doc).tokens
+		if t.examples && n == 1 { // the placeholder of a skipped row
+			tokens, documents = tokens-1, documents-1
+			continue
+		}
 		tokens -= 2 * t.branches(doc).forks
 		counts[bucket(n)]++
 		shortest = min(shortest, n)
