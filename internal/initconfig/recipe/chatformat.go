@@ -195,13 +195,18 @@ func (r *Recipe) probe(ctx context.Context, f chatFormat, template, system strin
 
 const thinkingKey = "train.grpo.enable_thinking"
 
+// chatTemplate returns the template that the job has so far.
+func (r *Recipe) chatTemplate() (*chat.Template, error) {
+	path := cmp.Or(r.options.ChatTemplate, r.job.value("data.chat_template"))
+	if source, ok := r.job.Files[path]; ok {
+		return chat.New(source, r.model.Tokenizer.Dir())
+	}
+	return chat.LoadFrom(path, r.model.Tokenizer.Dir())
+}
+
 // dropUnusedThinking removes a thinking mode that the chat template does not read, which the trainers ignore.
 func (r *Recipe) dropUnusedThinking() {
-	path := cmp.Or(r.options.ChatTemplate, r.job.value("data.chat_template"))
-	t, err := chat.LoadFrom(path, r.model.Tokenizer.Dir())
-	if source, ok := r.job.Files[path]; ok {
-		t, err = chat.New(source, r.model.Tokenizer.Dir())
-	}
+	t, err := r.chatTemplate()
 	isPlain := r.job.value("data.template.chat") == "false" && len(r.datasets) > 0 && r.datasets[0].rows.columns["prompt"].lists == 0
 	if isPlain || err == nil && !t.SwitchesThinking() {
 		r.unset(thinkingKey)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -71,14 +72,21 @@ func (r *Recipe) addFindings() {
 			r.differs(f.Key, "--model takes the place of the merged model")
 		case isTool && r.options.NamesTools:
 			r.differs(f.Key, "the code that init was given takes its place")
-		case !f.Fatal && slices.Contains(r.options.Ignore, f.Key):
-			r.accepted[f.Key] = true
 		default:
-			r.addProblem(problem{key: f.Key, text: text.Safef("%s", f.Text), place: f.Place, fatal: f.Fatal})
+			r.refuseFinding(f)
 		}
 	}
 	for _, f := range r.result.Differences {
 		r.differs(f.Key, "%s", f.Text)
+	}
+}
+
+// refuseFinding refuses at a line of the script, unless --ignore accepts the key.
+func (r *Recipe) refuseFinding(f script.Finding) {
+	if !f.Fatal && slices.Contains(r.options.Ignore, f.Key) {
+		r.accepted[f.Key] = true
+	} else {
+		r.addProblem(problem{key: f.Key, text: text.Safef("%s", f.Text), place: f.Place, fatal: f.Fatal})
 	}
 }
 
@@ -174,6 +182,7 @@ func (s pythonScript) translate(ctx context.Context, r *Recipe) {
 	}
 	if r.is(trainerkeys.GRPO) {
 		s.carryRewards(r)
+		s.checkStops(r)
 		trl{}.carryGRPOArguments(r)
 		if strings.HasPrefix(r.trainer.Version, "0.14.") { // its batch counts prompts
 			b.perDevice *= r.positive("num_generations")
@@ -237,6 +246,21 @@ func (s pythonScript) withoutUnusedPad(r *Recipe, added []string) []string {
 	return added
 }
 
+// checkStops refuses a token at which the trainer ends a completion, and the run does not.
+func (s pythonScript) checkStops(r *Recipe) {
+	ending := ""
+	if t, err := r.chatTemplate(); err == nil && len(r.datasets) > 0 && r.datasets[0].rows.columns["prompt"].lists > 0 {
+		ending, _ = t.ReplyEnding() // without it, only the model's tokens end a completion
+	}
+	for _, stop := range s.Stops {
+		if !r.model.Tokenizer.IsStop(stop.ID) && !strings.HasPrefix(ending, stop.Text) {
+			const format = "the trainer ends a completion at %.40q, and the run does not; " +
+				"add %d to eos_token_id in the model's generation_config.json"
+			r.refuseFinding(script.Finding{Key: "eos_token", Text: fmt.Sprintf(format, stop.Text, stop.ID), Place: stop.Place})
+		}
+	}
+}
+
 // carryRows names the files that the script's rows become.
 func (s pythonScript) carryRows(ctx context.Context, r *Recipe) {
 	dir := r.options.Stem + "-rows"
@@ -257,6 +281,7 @@ func (s pythonScript) carryRows(ctx context.Context, r *Recipe) {
 				r.fail(d.key, "%v", err)
 			}
 			d.findImages(cmp.Or(d.filled("images"), d.filled("image")))
+			d.rows.images = d.rows.images || s.Rows.Images.MaxPixels > 0 // the messages name their own
 			if d.rows.columns["prompt"].lists > 0 {
 				r.noteUnreadColumns(d, "chat_template_kwargs")
 			}
@@ -284,10 +309,17 @@ func (s pythonScript) carryRows(ctx context.Context, r *Recipe) {
 	}
 }
 
-// carryImageLimits takes those of the script's image processor.
+// carryImageLimits takes those of the script's image processor, and refuses another normalization than the model's.
 func (s pythonScript) carryImageLimits(r *Recipe) {
 	p, tokenPixels, ok := r.imageProcessor()
 	if limits := s.Rows.Images; ok && limits.MaxPixels > 0 {
+		for _, s := range limits.Statistics {
+			want := map[string][3]float64{"image_mean": p.Mean, "image_std": p.Std}[s.Name]
+			if !slices.EqualFunc(s.Values[:], want[:], func(a, b float64) bool { return math.Abs(a-b) < 1e-6 }) {
+				const format = "its %s is %v, and a run has the model's %v; keep that"
+				r.refuseFinding(script.Finding{Key: "image_processor", Text: fmt.Sprintf(format, s.Name, s.Values, want), Place: s.Place})
+			}
+		}
 		const origin = "as in the script's image processor"
 		r.set("data.images.max_tokens", max(limits.MaxPixels/tokenPixels, 1), origin)
 		if limits.MinPixels != p.MinPixels {

@@ -73,9 +73,16 @@ type Job struct {
 	Model              Model
 	Tokenizer          Tokenizer
 	Rows               Rows
+	Stops              []Stop    // of GRPO's completions
 	Rewards            []string  // their names in RewardSource
 	RewardSource       string    `json:"reward_source"`
 	RewardStrings      []Literal `json:"reward_strings"` // of the script, that RewardSource has
+}
+
+// Stop is a token that ends a completion.
+type Stop struct {
+	ID          int32
+	Text, Place string
 }
 
 // Literal is a string in the script.
@@ -124,9 +131,16 @@ type Rows struct {
 	Train, Validation int
 	Longest           int  // in tokens; of a pair, with both answers
 	Packed            bool // the trainer has several rows in a sequence
-	Images            struct {
-		MinPixels int `json:"min_pixels"`
-		MaxPixels int `json:"max_pixels"`
+	Images            Images
+}
+
+// Images has the settings with which the script processes the rows' images. It is zero without images.
+type Images struct {
+	MinPixels  int `json:"min_pixels"`
+	MaxPixels  int `json:"max_pixels"`
+	Statistics []struct {
+		Name, Place string // image_mean or image_std, and where it is set
+		Values      [3]float64
 	}
 }
 

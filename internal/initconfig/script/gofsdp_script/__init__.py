@@ -2,6 +2,6 @@
 
 start.py runs the script, or notebook.py the cells that cells.py translates.
 devices.py, models.py, guards.py and unsloth.py patch libraries as the script imports them.
-trainers.py stops at train(), where inspection.py, lora.py, rows.py and rewards.py describe the job.
+trainers.py stops at train(), where state.py, inspection.py, lora.py, rows.py and rewards.py describe the job.
 script.go reads the result.
 """

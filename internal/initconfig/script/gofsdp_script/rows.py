@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from . import images, models, session
+from . import images, models, prompts, session
 
 IGNORED = -100
 Row = dict[str, Any]
@@ -116,7 +116,8 @@ class Reader:
             if not is_stream and start < 64:
                 counts = self.counts.copy()
                 if convert(loader.collate_fn([dataset[start + i] for i in range(len(group))])) != rows:
-                    self.refuse("data_collator", "a second pass gives other tokens; the run repeats those of one pass")
+                    text = "a second pass gives other tokens or images; the run repeats those of one pass"
+                    self.refuse("data_collator", text)
                 self.counts = counts
             self.counts["packed"] += len(rows) > len(group)
             start += len(group)
@@ -129,7 +130,7 @@ def write(name: str, rows: Iterable[Row]) -> int:
     count = 0
     with open(session.ROWS / name, "w", encoding="utf-8") as file:
         for row in rows:
-            file.write(json.dumps(row, separators=(",", ":"), default=images.encode) + "\n")
+            file.write(json.dumps(row, separators=(",", ":"), default=lambda value: value.tolist()) + "\n")
             count += 1
     if count == 0:
         (session.ROWS / name).unlink()
@@ -163,18 +164,21 @@ def held_out_sets(trainer: Any) -> list[Any]:
     return [] if sets is None else list(sets.values()) if isinstance(sets, dict) else [sets]
 
 
-def save(trainer: Any, objective: str, gpus: int) -> dict[str, Any]:
-    """Writes train.jsonl and validation.jsonl, and returns their numbers of rows."""
-    args, reader = trainer.args, Reader(trainer)
+def stream_limit(args: Any, gpus: int) -> int | None:
     step = args.per_device_train_batch_size * args.gradient_accumulation_steps * gpus
-    limit = args.max_steps * step if args.max_steps > 0 else None
-    if objective == "grpo":
-        is_stream = not hasattr(trainer.train_dataset, "__len__")
-        train = itertools.islice(trainer.train_dataset, limit if is_stream else None)
-        held_out = itertools.chain(*held_out_sets(trainer))
-        written = {"train": write("train.jsonl", train), "validation": write("validation.jsonl", held_out)}
-        processor = getattr(trainer.processing_class, "image_processor", None)
-        return written | {"images": images.limits_of(processor, {}) if processor else {}}
+    return args.max_steps * step if args.max_steps > 0 else None
+
+
+def save_prompts(trainer: Any, reader: prompts.Reader, gpus: int) -> dict[str, Any]:
+    """Writes GRPO's train.jsonl and validation.jsonl, and returns their numbers of rows."""
+    train = write("train.jsonl", reader.read(trainer.train_dataset, stream_limit(trainer.args, gpus)))
+    parts = [reader.read(part, None) for part in held_out_sets(trainer)]
+    return {"train": train, "validation": write("validation.jsonl", itertools.chain(*parts)), "images": images.used}
+
+
+def save_tokens(trainer: Any, objective: str, gpus: int) -> dict[str, Any]:
+    """Writes train.jsonl and validation.jsonl, and returns their numbers of rows."""
+    reader, limit = Reader(trainer), stream_limit(trainer.args, gpus)
     trainer.accelerator.prepare = lambda loader: loader  # all rows, and not only this rank's
     convert = reader.pairs if objective == "dpo" else reader.examples
     result = {"train": write("train.jsonl", reader.read(trainer.get_train_dataloader(), convert, limit))}
@@ -190,4 +194,4 @@ def save(trainer: Any, objective: str, gpus: int) -> dict[str, Any]:
     if counts["first_labels"] and weighs_tokens and counts_first:
         text = "transformers 4 also counts each row's first token in the loss's divisor, so its loss is lower"
         session.differ("", text)
-    return result | {"longest": reader.longest, "packed": counts["packed"] > 0, "images": images.limits}
+    return result | {"longest": reader.longest, "packed": counts["packed"] > 0, "images": images.used}

@@ -12,7 +12,7 @@ import sys
 import traceback
 from typing import Any, NoReturn
 
-from . import devices, inspection, origin, rewards, rows, session
+from . import devices, inspection, origin, prompts, rewards, rows, session, state
 from .patching import after_import, skip, wrap
 
 OBJECTIVES = {
@@ -76,7 +76,11 @@ def construct(original: Any, trainer: Any, *args: Any, **options: Any) -> None:
     if "gofsdp_place" not in vars(trainer):
         trainer.gofsdp_place = origin.current_place()
         trainer.gofsdp_options = options
+        trainer.gofsdp_own = set(vars(trainer))  # the attributes of the script's subclass
+    before = set(vars(trainer))
     original(trainer, *args, **options)
+    vars(trainer).setdefault("gofsdp_inherited", vars(trainer).keys() - before)  # Trainer's constructor returns first
+    state.record(trainer)
 
 
 @after_import("transformers.trainer")
@@ -161,6 +165,7 @@ def describe_job(trainer: Any, resumes: bool) -> dict[str, Any]:
     if name not in OBJECTIVES:
         session.stop("trainer", f"{name} is not imported; Trainer, SFTTrainer, DPOTrainer and GRPOTrainer are")
     objective = OBJECTIVES[name]
+    state.resolve_arguments(trainer)
     inspection.check_trainer(trainer)
     inspection.check_unsloth(trainer)
     model = inspection.describe_model(trainer.model)
@@ -185,12 +190,16 @@ def describe_job(trainer: Any, resumes: bool) -> dict[str, Any]:
         "patience": inspection.check_callbacks(trainer),
         "model": model,
         "tokenizer": inspection.describe_tokenizer(tokenizer),
-        "rows": rows.save(trainer, objective, gpus),
     }
-    rows.check_replies(tokenizer, job["rows"]["train"])
     if objective == "grpo":
+        reader = prompts.Reader(trainer)
+        job |= {"rows": rows.save_prompts(trainer, reader, gpus), "stops": state.describe_stops(trainer)}
         note_sampling(trainer)
         job |= rewards.write(trainer.reward_funcs)
+        reader.check_rewards(job["reward_source"])
+    else:
+        job["rows"] = rows.save_tokens(trainer, objective, gpus)
+    rows.check_replies(tokenizer, job["rows"]["train"])
     return job
 
 
