@@ -66,9 +66,11 @@ func TestEveryDamagedImageIsNamedAtItsCurrentLine(t *testing.T) {
 			}
 		}
 		check(false, map[string]int{"missing": 1, "absent": 2, "cut": 4, "short": 5})
-		if d, _ := openLogged(t, s, o); !prompts {
+		if !prompts {
+			d, _ := openLogged(t, s, o)
 			var histogram strings.Builder
-			if d.file.writeHistogram(&histogram); strings.Contains(histogram.String(), "min 1,") {
+			d.file.writeHistogram(&histogram)
+			if strings.Contains(histogram.String(), "min 1,") {
 				t.Errorf("the lengths count the skipped rows:%s", &histogram)
 			}
 		}
