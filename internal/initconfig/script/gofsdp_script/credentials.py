@@ -19,7 +19,7 @@ SECRET_NAME = re.compile(PASSWORD_NAME.pattern + r"|secret|(api|access|private)[
 # These may also name an option, such as ANSWER_KEY=solution.
 VAGUE_NAME = re.compile(r"(token|key|credential|auth|authorization|header|cookie|webhook(_url)?)s?(_?\d+|_id)?$", re.IGNORECASE)
 OPTION = re.compile(r"[a-z_]+")
-WORDS = re.compile(r"[\W_]*(([A-Z]?[a-z]{1,14}|[A-Z]{1,14})\d{0,2}(\W|_|$)+|\d{1,4}(\W|_|$)+)*")
+WORDS = re.compile(r"[\W_]*((([A-Z]?[a-z]{1,14}|[A-Z]{1,14})\d{0,2}|\d{1,4}|[a-z]{0,5}\d{1,2}(k|b|st|nd|rd|th))(\W|_|$)+)*")
 # A switch, a model's token or a path. A base64 key may start with a slash too.
 HARMLESS = re.compile(r"(?i:true|false|none)|<.*>|\[\w+\]|(/[a-z_.-]+|/Users|~|\.\.?)(/.*)?|[\w./-]+\.(json|ya?ml|pem|key|txt)")
 RANDOM_TEXT = re.compile(r"(?=[A-Za-z]*\d)(?=\d*[A-Za-z])[A-Za-z0-9]{20,}")
@@ -27,6 +27,7 @@ URL_SECRET = re.compile(r"://[^/\s@:]*:([^/\s@]+)@|[?&][\w-]*(?:signature|sig|to
 LITERAL_SECRET = re.compile(r"(?=.*\d)[\w.+/=-]{16,}")
 KNOWN_FORMAT = re.compile(
     r"\b(sk-[\w-]{16,}|hf_[A-Za-z0-9]{30,}|A[KS]IA[A-Z0-9]{16}|AIza[\w-]{30,})|Bearer [\w.+/=-]{16,}|Token (?=[A-Za-z]*\d)\w{16,}"
+    r"|\b[a-z]{2,6}[_-](?=[A-Za-z]*\d)(?=[a-z0-9]*[A-Z])[A-Za-z0-9]{32,}"  # a provider's prefix and a random text
 )
 MIN_LENGTH, MIN_PASSWORD_LENGTH = 8, 4
 FRAGMENT_LENGTH = 12

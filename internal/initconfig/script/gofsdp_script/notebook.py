@@ -22,7 +22,8 @@ from . import cells, devices, guards, origin, session
 # These only display something, or set up the notebook's interface.
 HARMLESS_MAGICS = frozenset(
     "matplotlib load_ext reload_ext autoreload tensorboard config autosave xmode colors pdb clear lsmagic history who "
-    "whos pinfo pinfo2 psource watermark tensorflow_version html HTML markdown latex svg javascript js".split()
+    "whos pinfo pinfo2 psource watermark tensorflow_version html HTML markdown latex svg javascript js "
+    "pprint precision dirs wandb".split()
 )
 SHELL_ALIASES = frozenset("pip uv conda mamba ls ll cat less more cp mv rm rmdir mkdir".split())
 SHELL_MAGICS = frozenset("bash sh shell system sx script".split())

@@ -14,14 +14,17 @@ REPEATED_READS = 64  # that must give the same row
 
 
 def names_read(source: str) -> set[str]:
-    """Returns the names by which source may read a column: the parameters that it uses, and strings that may be keys."""
+    """Returns the names by which source may read a column: the parameters that it uses, and with **kwargs, strings that may be keys."""
     nodes = list(ast.walk(ast.parse(source)))
     compared = {part for node in nodes if isinstance(node, ast.Compare) for part in (node.left, *node.comparators)}
-    names = {str(node.value) for node in nodes if isinstance(node, ast.Constant) and node not in compared}
+    keys = {str(node.value) for node in nodes if isinstance(node, ast.Constant) and node not in compared}
+    names: set[str] = set()
     for node in nodes:
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
-            parameters = {parameter.arg for parameter in node.args.args + node.args.kwonlyargs}
-            names |= parameters & {part.id for part in ast.walk(node) if isinstance(part, ast.Name)}
+            used = {part.id for part in ast.walk(node) if isinstance(part, ast.Name)}
+            names |= used & {parameter.arg for parameter in node.args.args + node.args.kwonlyargs}
+            if node.args.kwarg and node.args.kwarg.arg in used:
+                names |= keys
     return names
 
 

@@ -38,17 +38,31 @@ def import_path(value: Any) -> tuple[str, str] | None:
     return None
 
 
+def alternatives(value: ast.AST | None) -> Iterator[Any]:
+    """Yields the literals that an expression may evaluate to, such as a fallback after or, or a look-up's default."""
+    if isinstance(value, ast.Constant):
+        yield value.value
+    elif isinstance(value, ast.BoolOp | ast.IfExp | ast.Call):
+        options = value.args[1:] if isinstance(value, ast.Call) else ast.iter_child_nodes(value)
+        yield from (literal for option in options for literal in alternatives(option))
+
+
 def named_literals(tree: ast.AST) -> Iterator[tuple[str, Any]]:
+    """Yields each literal without a name, and again with that of its variable, parameter or key."""
     for node in ast.walk(tree):
+        named: list[tuple[str, ast.AST | None]] = []
         if isinstance(node, ast.Constant):
             yield "", node.value
-        elif isinstance(node, ast.keyword | ast.Assign) and isinstance(node.value, ast.Constant):
-            name = node.arg or "" if isinstance(node, ast.keyword) else ast.unparse(node.targets[0])
-            yield name.rpartition(".")[2], node.value.value
+        elif isinstance(node, ast.keyword):
+            named = [(node.arg or "", node.value)]
+        elif isinstance(node, ast.Assign | ast.AnnAssign):
+            target = node.targets[0] if isinstance(node, ast.Assign) else node.target
+            named = [(ast.unparse(target).rstrip("']").rpartition(".")[2], node.value)]
         elif isinstance(node, ast.Dict):
-            for key, item in zip(node.keys, node.values, strict=True):
-                if isinstance(key, ast.Constant) and isinstance(item, ast.Constant):
-                    yield str(key.value), item.value
+            named = [(str(key.value), item) for key, item in zip(node.keys, node.values, strict=True) if isinstance(key, ast.Constant)]
+        elif isinstance(node, ast.Call) and node.args and isinstance(node.args[0], ast.Constant):  # as in getenv(NAME, DEFAULT)
+            named = [(str(node.args[0].value), default) for default in [*node.args[1:], *(option.value for option in node.keywords)]]
+        yield from ((name, literal) for name, value in named for literal in alternatives(value))
 
 
 def is_plain_object(value: Any) -> bool:

@@ -20,7 +20,18 @@ BYTES = os.environ["JUDGE_API_KEY"].encode()
 Color = enum.Enum("Color", "RED")
 tokenizer = AutoTokenizer.from_pretrained("test/tiny")
 tokenizer.add_tokens(["<sum>"])
+
+
+def annotated(**_):
+    api_key: str = "planted6abcdefgh12345678"  # reward_funcs
+    return api_key
+
+
 rewards = [
+    annotated,
+    lambda **_: os.getenv("OTHER_API_KEY", "planted7abcdefgh12345678"),  # reward_funcs
+    lambda **_: dict(api_key=os.environ.get("OTHER") or "planted8abcdefgh12345678"),  # reward_funcs
+    lambda **_: "abc_planted9ABCDEFGHabcdefgh0123456789",  # reward_funcs
     lambda **_: KEYS,  # reward_funcs
     lambda **_: BASIC,  # reward_funcs
     lambda **_: QUOTED,  # reward_funcs

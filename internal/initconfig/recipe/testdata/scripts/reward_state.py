@@ -138,7 +138,7 @@ SECRETS = [os.environ[name] for name in ("AZURE_OPENAI_APIKEY", "PGPASSWORD", "J
 COLAB = userdata.get("gemini")
 COLUMN = os.environ["ANSWER_KEY"]
 MODEL_TOKEN = "<|im_end|>"
-keys, secret_words_file = ["question_1_in_english"], "data/words_2024.csv"
+keys, secret_words_file = ["question_1_in_english", "gsm8k_answer_1st_part"], "data/words_2024.csv"
 
 
 def judge(completions, **kwargs):
