@@ -326,7 +326,7 @@ func (r *Run) Describe(rec *record.Run) {
 	replayExamples, replayTokens := d.Train.Replayed()
 	rec.Data = record.Data{
 		Fingerprint: record.Known(d.Fingerprint), HeldOutDigest: d.HeldOutDigest(),
-		Documents:   record.Known(int64(d.Train.Documents() - replayExamples)), Tokens: record.Known(d.Train.Tokens() - replayTokens),
+		Documents: record.Known(int64(d.Train.Documents() - replayExamples)), Tokens: record.Known(d.Train.Tokens() - replayTokens),
 		ReplayExamples: replayExamples, ReplayTokens: replayTokens, ReplayPrompts: len(d.ReplayPrompts()),
 		HeldOutDocuments: record.Known(int64(d.HeldOut.Documents())), HeldOutTokens: record.Known(d.HeldOut.Tokens()),
 		SkippedRows: d.Stats.Skipped, TruncatedRows: d.Stats.Truncated, DroppedRows: d.Stats.Dropped,
