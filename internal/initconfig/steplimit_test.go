@@ -147,6 +147,25 @@ func TestExactBatchClaimsNoSharedTokens(t *testing.T) {
 	}
 }
 
+func TestExampleMeansAreSizedWithoutSharedPrefixes(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	writeFile(t, "rows.jsonl", repeatRow(withSystem(strings.Repeat("pier ", 40)), 100))
+	written, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}, Set: []string{"train.loss_mean=examples"}}, t.Logf)
+	must(t, err)
+	defer written.Close()
+	var file config.Config
+	config.Bind(&file).Load("run.yaml", written.YAML())
+	if file.Data.SharePrefixes {
+		t.Error("init turns on data.share_prefixes, which the run does not use")
+	}
+	for _, ranks := range []int{1, 8} {
+		if _, choice := resolve(t, file, ranks); !strings.Contains(string(written.YAML()), choice.String()) {
+			t.Errorf("want %v for %d ranks in:\n%s", choice, ranks, written.YAML())
+		}
+	}
+}
+
 func TestInitExplainsFewerSteps(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", chatML)

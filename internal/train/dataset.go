@@ -77,7 +77,7 @@ func newDatasetTrainer(s Settings, e *fsdp.Engine, set *data.Dataset, newLoss fu
 }
 
 func (t *datasetTrainer) source(j *Job) (batchSource, error) {
-	if j.Settings.meansExamples() {
+	if j.Settings.MeansExamples() {
 		return newExampleMeansSource(j)
 	}
 	return newDatasetSource(j, t.newLoss(j.Train))

@@ -15,10 +15,10 @@ var sftObjective = objective{
 	score: heldOutLoss,
 	check: Settings.checkSFT,
 	rows: func(s Settings, d data.Settings) data.Settings {
-		d.SharePrefixes = d.SharePrefixes && !s.meansExamples() // a shared target would need two weights
+		d.SharePrefixes = d.SharePrefixes && !s.MeansExamples() // a shared target would need two weights
 		return d
 	},
-	plan:    func(s Settings, o *fsdp.Options, _ int) { o.KnownRowWeights = s.meansExamples() },
+	plan:    func(s Settings, o *fsdp.Options, _ int) { o.KnownRowWeights = s.MeansExamples() },
 	size:    datasetSize,
 	advise:  adviseEpochs(3),
 	columns: func(Settings) []string { return lossColumns() },
@@ -27,10 +27,11 @@ var sftObjective = objective{
 	},
 }
 
-func (s Settings) meansExamples() bool { return s.LossMean == "examples" }
+// MeansExamples reports whether the loss weighs all examples alike. Such a run shares no prefixes.
+func (s Settings) MeansExamples() bool { return s.LossMean == "examples" }
 
 func (s Settings) checkSFT(selected bool) []error {
-	if !selected && s.meansExamples() {
+	if !selected && s.MeansExamples() {
 		return []error{errors.New("train.loss_mean: applies only to train.objective: sft; remove the key")}
 	}
 	return nil

@@ -24,7 +24,7 @@ func (c *Chooser) FirstReading() {
 		return
 	}
 	s.SequenceLength = min(maxLength, c.Model.Config.MaxPositions)
-	s.SharePrefixes = s.SharePrefixes || !c.fixed[sharePrefixesKey]
+	s.SharePrefixes = (s.SharePrefixes || !c.fixed[sharePrefixesKey]) && !c.cfg.Train.MeansExamples()
 	s.WholeRows = false // the survey needs the lengths of documents, not of their pieces
 	s.EmptyAnswers = c.EmptyAnswers()
 }
@@ -130,7 +130,7 @@ func (c *Chooser) chooseSharing(d *data.Data) {
 	const reason = "computes a common prefix once per sequence; "
 	s, t := c.survey, c.cfg.Train
 	switch {
-	case !s.pairs && (!s.supervised() || d.Train.IsPlainText()):
+	case t.MeansExamples(), !s.pairs && (!s.supervised() || d.Train.IsPlainText()):
 	case c.fixed["train.batch"] && t.MaxExamplesPerStep > 0 && t.MaxExamplesPerStep <= t.Batch:
 		c.set(sharePrefixesKey, true, reason+"with this batch, each example has its own")
 	case s.pairs:
