@@ -31,6 +31,7 @@ func (r *preparedRank) newStabilityCheck(console *train.Console) train.Reporter 
 	r.losses.DPO = set.HasPairs()
 	r.losses.NoReference = set.HasPairs() && !r.hasReferencePass()
 	r.losses.Text = set.IsPlainText()
+	r.losses.Replay = r.cfg.Data.Replay > 0
 	return stabilityCheck{r, console}
 }
 

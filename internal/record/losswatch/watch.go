@@ -29,6 +29,8 @@ const (
 	// A change must last for a tenth of the steps so far, within these limits, and for minExamples.
 	minSteps, maxSteps, minExamples = 3, 50, 32
 	maxBlockSteps                   = 256
+	// The blocks of 1, 2 and 4 steps may hold only replay by chance, so they count as at least the initial loss.
+	shortBlockSteps = 7
 )
 
 // Sample is the loss of one batch or evaluation.
@@ -47,6 +49,8 @@ type Watch struct {
 	Text  bool `json:"-"` // consecutive batches may come from one long document
 	// NoReference is set for SimPO and ORPO. The run's initial loss then replaces Sample.Reference.
 	NoReference bool `json:"-"`
+	// Replay is set if a batch may hold only the model's own replies, whose loss is far below that of the other rows.
+	Replay bool `json:"-"`
 
 	Found       []record.Instability `json:"found,omitempty"`
 	FromHeldOut bool                 `json:"from_held_out,omitempty"` // an evaluation found the last one, so only an evaluation ends it
@@ -126,7 +130,11 @@ func (w *Watch) Train(s Sample) bool {
 	if !s.usable() {
 		return false
 	}
-	w.Level.add(s, w.uniform())
+	usual := s
+	if w.Replay && w.Level.Steps < shortBlockSteps {
+		usual.Loss = max(s.Loss, w.Level.Initial)
+	}
+	w.Level.add(usual, w.uniform())
 	high, extreme := w.collapsed(s), false
 	if !w.DPO {
 		extreme = s.Loss > w.ceiling()

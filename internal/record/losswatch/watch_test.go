@@ -42,6 +42,19 @@ func TestOrdinaryRunsAreStable(t *testing.T) {
 	}
 }
 
+func TestEarlyStepsOfReplayDoNotSetTheLevel(t *testing.T) {
+	for later, explodes := range map[float64]bool{5: false, 12: true} {
+		w := Watch{Vocab: 260, Replay: true}
+		w.HeldOut(Sample{Loss: 5, Examples: 8})
+		for step, loss := range append(slices.Repeat([]float64{0.4}, 7), slices.Repeat([]float64{later}, 8)...) {
+			w.Train(Sample{Step: step, Loss: loss, Examples: 8})
+		}
+		if w.unstable() != explodes {
+			t.Errorf("a loss of %g after a held-out loss of 5: found %+v", later, w.Found)
+		}
+	}
+}
+
 func TestInstabilitySteps(t *testing.T) {
 	flat := func(loss float64, steps int) []float64 { return slices.Repeat([]float64{loss}, steps) }
 	for name, c := range map[string]struct {
