@@ -54,7 +54,7 @@ ZIG ?=
 TOOLS := .cache/tools
 
 # The commits of all releases, oldest first.
-RELEASED := c0d9031 b290857 dfff93f 1fba8dbe d90ce504 7110a703 36b26805 e7633a32 1f61d1be f7386ab8 400221fc 9d950e76
+RELEASED := c0d9031 b290857 dfff93f 1fba8dbe d90ce504 7110a703 36b26805 e7633a32 1f61d1be f7386ab8 400221fc 9d950e76 2184d6f2
 
 # The project's build tags: those in build constraints that the toolchain does not define.
 TAGS = $(shell grep -rh --include='*.go' --exclude-dir=witness '^//go:build ' */ | grep -oE '[a-z0-9_]+' | sort -u | \

@@ -13,7 +13,7 @@ import (
 const Module = "github.com/gofsdp/gofsdp"
 
 // source is the version of this source tree. Between releases it ends in -dev. See docs/dev/releasing.md.
-const source = "v0.13.0-dev"
+const source = "v0.14.0-dev"
 
 // archiveCommit is replaced with the commit by git archive (export-subst in .gitattributes).
 var archiveCommit = "$Format:%H$"
