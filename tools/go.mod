@@ -2,7 +2,7 @@
 // into .cache/tools by the Makefile, and are no dependency of the product.
 module github.com/gofsdp/gofsdp/tools
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	github.com/gofsdp/gofsdp/tools/staticcheck
