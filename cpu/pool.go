@@ -3,6 +3,7 @@
 package cpu
 
 /*
+#cgo CFLAGS: -std=gnu23
 #cgo CPPFLAGS: -I${SRCDIR}/internal/native
 #include <stdlib.h>
 #include "kernels.h"

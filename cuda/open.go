@@ -6,6 +6,7 @@ package cuda
 // #include "call.h"
 // #include "load.h"
 // #include <stdlib.h>
+// #cgo CFLAGS: -std=gnu23
 // #cgo LDFLAGS: -ldl
 import "C"
 

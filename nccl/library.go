@@ -5,6 +5,7 @@ package nccl
 // #include "call.h"
 // #include "load.h"
 // #include <stdlib.h>
+// #cgo CFLAGS: -std=gnu23
 // #cgo LDFLAGS: -ldl
 import "C"
 

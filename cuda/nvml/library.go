@@ -4,6 +4,7 @@ package nvml
 
 // #include "forward.h"
 // #include <stdlib.h>
+// #cgo CFLAGS: -std=gnu23
 // #cgo LDFLAGS: -ldl
 import "C"
 

@@ -3,6 +3,7 @@
 package sim
 
 /*
+#cgo CFLAGS: -std=gnu23
 #include <stdint.h>
 #include "../table.h"
 extern const gofsdp_driver sim_table;

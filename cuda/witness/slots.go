@@ -5,6 +5,7 @@ package witness
 // #include <dlfcn.h>
 // #include <stdlib.h>
 // #include "slots.h"
+// #cgo CFLAGS: -std=gnu23
 // #cgo LDFLAGS: -ldl
 //
 // CUresult cuInit(unsigned flags);

@@ -2,6 +2,7 @@
 
 package native
 
+// #cgo CFLAGS: -std=gnu23
 // #cgo LDFLAGS: -lm -lpthread
 import "C"
 

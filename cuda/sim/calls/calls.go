@@ -3,6 +3,7 @@
 package calls
 
 /*
+#cgo CFLAGS: -std=gnu23
 #include "calls.h"
 */
 import "C"

@@ -2,7 +2,7 @@
 
 package simd
 
-// #cgo CFLAGS: -O3
+// #cgo CFLAGS: -std=gnu23 -O3
 // #include "simd.h"
 import "C"
 
