@@ -58,9 +58,9 @@ e2e-ray: build build-sim .cache/s3/ready .venv/ray/ready .venv/model/ready $(FUL
 .cache/smollm2/ready: MODEL := HuggingFaceTB/SmolLM2-135M-Instruct
 .cache/smollm2-base/ready: MODEL := HuggingFaceTB/SmolLM2-135M
 .cache/smollm2-360m/ready: MODEL := HuggingFaceTB/SmolLM2-360M-Instruct
-.cache/smollm2/ready .cache/smollm2-base/ready .cache/smollm2-360m/ready: | .venv/model/ready
-	HF_HUB_DISABLE_TELEMETRY=1 .venv/model/bin/python -c 'import sys, huggingface_hub as hub; [hub.hf_hub_download(sys.argv[1], name, local_dir="$(@D)") for name in sys.argv[2:]]' \
-		$(MODEL) config.json generation_config.json model.safetensors tokenizer.json tokenizer_config.json
+.cache/smollm2/ready .cache/smollm2-base/ready .cache/smollm2-360m/ready:
+	curl -fsSL --retry 3 --fail-early --create-dirs -o '$(@D)/#1' \
+		'https://huggingface.co/$(MODEL)/resolve/main/{config.json,generation_config.json,model.safetensors,tokenizer.json,tokenizer_config.json}'
 	@touch $@
 
 .PHONY: test-video
