@@ -8,8 +8,11 @@
 # TEST_TIMEOUT replaces the timeout of 45 minutes per package; 0 is none.
 set -euo pipefail
 
-# Property tests follow testtier.Seed.
-[ -n "${FULL:-}" ] && [ -z "${GOFSDP_SEED:-}" ] || export RAPID_SEED=${RAPID_SEED:-${GOFSDP_SEED:-1}}
+# With FULL=1, each commit has its own seed for testtier.Seed. Property tests follow it.
+if [ -n "${FULL:-}" ] && commit=$(git rev-parse HEAD 2>/dev/null); then
+	export GOFSDP_SEED=${GOFSDP_SEED:-$((16#${commit:0:8}))}
+fi
+export RAPID_SEED=${RAPID_SEED:-${GOFSDP_SEED:-1}}
 
 # No test may ask a cloud's metadata service for credentials.
 export AWS_EC2_METADATA_DISABLED=true

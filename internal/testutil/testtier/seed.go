@@ -1,7 +1,6 @@
 package testtier
 
 import (
-	"math/rand/v2"
 	"os"
 	"strconv"
 	"strings"
@@ -11,8 +10,8 @@ import (
 // SeedVariable names the environment variable that sets the seed of random tests.
 const SeedVariable = "GOFSDP_SEED"
 
-// Seed returns the seed of a random test: that of SeedVariable, a new one under FULL=1, and otherwise 1,
-// so that a commit always gets the same result. A failing test logs the command that replays it.
+// Seed returns the seed of a random test: that of SeedVariable, which make derives from the commit under FULL=1,
+// and otherwise 1. A commit so always gets the same result. A failing test logs the command that replays it.
 func Seed(t testing.TB) uint64 {
 	t.Helper()
 	seed := uint64(1)
@@ -21,8 +20,6 @@ func Seed(t testing.TB) uint64 {
 		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
 			t.Fatalf("%s: %v", SeedVariable, err)
 		}
-	} else if os.Getenv("FULL") != "" {
-		seed = rand.Uint64()
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
