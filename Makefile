@@ -1,5 +1,5 @@
 # Run `make` to list the everyday targets, and `make help-all` for all.
-# Needs GNU make, the Go version in go.mod and a C compiler; a target's help lists anything else.
+# Needs GNU make, the Go version in go.mod and GCC 16; a target's help lists anything else.
 
 .DEFAULT_GOAL := help
 SHELL := bash
@@ -90,7 +90,7 @@ help-all:
 	@echo '  SKIP="TestA TestB"          tests that test-long leaves out'
 	@echo '  BASE=upstream/main          the branch that check compares with'
 	@echo '  FULL=1                      also run the checks that the gate leaves out'
-	@echo '  PYTHON=python3.11           interpreter for new Python environments'
+	@echo '  PYTHON=/opt/bin/python3.14  interpreter for new Python environments (default: that of .python-version)'
 	@echo '  UV=uv                       install Python packages with uv instead of pip'
 
 # ---- Building and running
@@ -160,6 +160,6 @@ need-go:
 
 .PHONY: need-cc
 need-cc:
-	@if [ "$(CGO_ENABLED)" = 1 ] && ! command -v "$(firstword $(CC))" >/dev/null; then \
-		echo "no C compiler$(if $(CC), ($(CC))); install gcc, e.g. apt-get install gcc libc6-dev," >&2; \
+	@if [ "$(CGO_ENABLED)" = 1 ] && ! $(or $(CC),false) -std=gnu23 -fsyntax-only -x c /dev/null 2>/dev/null; then \
+		echo "$(if $(CC),$(CC) cannot compile C23,no C compiler); install GCC 16 (see docs/install.md)," >&2; \
 		echo "or build the slow Go reference kernels with CGO_ENABLED=0 make $(MAKECMDGOALS)" >&2; exit 1; fi

@@ -17,7 +17,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ inputs.step && 360 || 90 }}
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       # The tests create network and mount namespaces, and need an init process that reaps orphans.
       options: --privileged --init --shm-size=4g
     env:

@@ -12,7 +12,7 @@ jobs:
   linux:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
-    container: golang:1.26-bookworm # its binaries need only glibc 2.34
+    container: golang:1.27-bookworm # its binaries need only glibc 2.34
     env:
       # The checkout belongs to the runner's user, and the container runs as root.
       GIT_CONFIG_COUNT: 1
@@ -25,9 +25,13 @@ jobs:
       # The image may lag behind Go's newest patch.
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache: false
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+      - run: tools/install-gcc.sh "$RUNNER_TEMP" && echo "$RUNNER_TEMP/bin" >>"$GITHUB_PATH"
       - run: make release
       - uses: actions/upload-artifact@v6
         with:
@@ -44,7 +48,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true # the runner's own Go may lack the newest patch
           cache: false
       - run: make release

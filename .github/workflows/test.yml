@@ -32,8 +32,14 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
+      - uses: mamba-org/setup-micromamba@v3
+        if: runner.os == 'Linux'
+        with:
+          init-shell: none
+      - run: tools/install-gcc.sh "$RUNNER_TEMP" && echo "$RUNNER_TEMP/bin" >>"$GITHUB_PATH"
+        if: runner.os == 'Linux'
       - run: make ${{ matrix.target }}

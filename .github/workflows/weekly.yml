@@ -1,4 +1,5 @@
 # Every step of .ci/run with FULL=1. Each is a job, to fit GitHub's limit of six hours per job.
+# The step unpinned calls make test-unpinned, so that a new release of a library shows its effects here.
 name: Weekly
 
 on:
@@ -51,7 +52,11 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true # as for a release
           cache: false
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+      - run: tools/install-gcc.sh "$RUNNER_TEMP" && echo "$RUNNER_TEMP/bin" >>"$GITHUB_PATH"
       - run: make vulncheck

@@ -3,11 +3,11 @@
 # What every run of the gate needs.
 .PHONY: downloads
 downloads: $(patsubst %,.venv/%/ready,ray model trl pixels video) \
-	$(patsubst %,.cache/%/ready,kube $(KUBERAY:%=kube/kuberay-%) s3) $(FULL_MODELS) $(SERVING_NEEDS)
+	$(KUBE_DOWNLOADS) .cache/s3/ready $(FULL_MODELS) $(SERVING_NEEDS)
 
 # uv is faster than pip, and links the files of all environments to one cache.
 define venv
-	@command -v $(PYTHON) >/dev/null || { echo "$(PYTHON) is missing; install it, e.g. apt-get install python3-venv" >&2; exit 1; }
+	@command -v $(PYTHON) >/dev/null || { echo "$(PYTHON) is missing; install it, or name its path with PYTHON=FILE" >&2; exit 1; }
 	$(PYTHON) -m venv $(if $(UV),--without-pip) $(@D)
 	$(if $(UV),$(UV) pip install --python $(@D)/bin/python,$(@D)/bin/pip install) -q $(PIP_INSTALL) -r $<
 	$(AFTER_INSTALL)
@@ -15,7 +15,7 @@ define venv
 endef
 
 # The tests start hundreds of short Python processes, which would spend a tenth of their time collecting garbage.
-.venv/model/ready .venv/mlflow/ready .venv/ray/ready: AFTER_INSTALL = \
+.venv/model/ready .venv/mlflow/ready .venv/ray/ready .venv/ray-latest/ready: AFTER_INSTALL = \
 	cd $(@D)/lib/python*/site-packages && echo 'import gc; gc.set_threshold(100_000)' >gc_threshold.pth
 
 .venv/%/ready: tools/%/requirements.txt
@@ -39,13 +39,15 @@ endef
 .venv/peers/ready: bench/peers/requirements.txt
 	$(venv)
 
-# The test nodes mount this environment read-only, so Python could not cache its bytecode.
-.venv/ray/ready: PIP_INSTALL := --compile
+# The test nodes mount these environments read-only, so Python could not cache their bytecode.
+.venv/ray/ready .venv/ray-latest/ready: PIP_INSTALL := --compile
 
 .venv/image/ready .venv/ptxas/ready: PIP_INSTALL := --no-deps
 .venv/ptxas/ready: tools/kernels/ptxas13.txt
 	$(venv)
 
+# Users build this one, and it only unpacks a program, so any Python serves.
+.venv/zig/ready: PYTHON := python3
 .venv/zig/ready: tools/release/requirements.txt
 	$(venv)
 

@@ -73,6 +73,7 @@ test-s3: need-go need-cc .cache/s3/ready ## Test s3:// storage against SeaweedFS
 	GOFSDP_WEED=$(CURDIR)/.cache/s3/bin/weed $(GO_TEST) -count=1 -p 4 -run '^TestS3' \
 		$$(grep -rl --include='*_test.go' '^func TestS3' ./*/ | xargs -n1 dirname | sort -u) $(ARGS)
 
+# This is conda-forge's newest SeaweedFS.
 .cache/s3/ready:
 	@command -v micromamba >/dev/null || { echo "micromamba is missing; it installs SeaweedFS from conda-forge" >&2; exit 1; }
 	rm -rf $(@D)
@@ -97,7 +98,7 @@ e2e-serving: build $(SERVING_NEEDS) ## Serve a run with real Ollama; FULL=1 adds
 	install -D tools/serving/llama-server $(@D)/lib/ollama/llama-server
 	@touch $@
 
-# Ollama crashes if llama.cpp is in the same prefix.
+# These are conda-forge's newest builds. Ollama crashes if llama.cpp is in the same prefix.
 .cache/ollama/ready: PACKAGE := ollama=0.24.0=cpu*
 .cache/llama-server/ready: PACKAGE := llama.cpp=9222=cpu*
 .cache/ollama/ready .cache/llama-server/ready:
@@ -161,3 +162,7 @@ GOFSDP_GITHUB ?= https://raw.githubusercontent.com/{owner}/{name}
 test-recipes: need-go need-cc $(patsubst %,.venv/%/ready,llamafactory swift verl model trl pixels) ## Compare init's imports with the real trainers (network once, Python, 6 GB)
 	FULL=1 GOFSDP_TRAINERS=$(CURDIR)/.venv GOFSDP_GITHUB='$(GOFSDP_GITHUB)' \
 		$(GO_TEST) -count=1 -timeout=30m -run 'RealTrainers|PublicRecipes' ./internal/initconfig/recipe $(ARGS)
+
+.PHONY: test-unpinned
+test-unpinned: need-go need-cc ## Test HEAD on the newest TRL, transformers, PEFT, datasets, huggingface_hub and Ray (needs as e2e-kube; network each time)
+	tools/unpinned/test.sh test-scripts test-trl test-peft test-huggingface test-chat e2e-ray e2e-kube

@@ -54,7 +54,7 @@ docs: need-go need-cc ## Regenerate the references of commands, configuration ke
 
 .PHONY: vulncheck
 vulncheck: need-go need-cc ## Check the command and this Go's standard library for known vulnerabilities (network)
-	go run golang.org/x/vuln/cmd/govulncheck@v1.9.0 -tags $(BASE_TAGS) $(ARGS) ./cmd/gofsdp
+	go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 -tags $(BASE_TAGS) $(ARGS) ./cmd/gofsdp
 
 .PHONY: lint-python
 lint-python: .venv/lint/ready ## Run ruff, and mypy outside tests (network once, Python)

@@ -18,13 +18,16 @@ endif
 
 # The skipped tests start other arm64 programs, expect the speed of real hardware, or cover x86 stores.
 # Those that need FULL=1 here cover Go code that all platforms share.
+# Debian's cross GCC is too old for C23, so it only supplies Clang's linker and runtime.
+ARM64 := GOARCH=arm64 CGO_ENABLED=1 CC='clang-22 --target=aarch64-linux-gnu' CGO_CFLAGS='$(CGO_CFLAGS) -Wno-pass-failed'
+
 .PHONY: test-arm64
-test-arm64: need-go ## Test the NEON kernels under emulation (needs aarch64-linux-gnu-gcc and qemu-aarch64)
-	@hash aarch64-linux-gnu-gcc qemu-aarch64 || \
-		{ echo "on Debian or Ubuntu: apt-get install gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user" >&2; exit 1; }
-	GOFSDP_MEDIUM=$(FULL) GOFSDP_EMULATED=1 GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -skip '^Test(PoolStress|Bind|Measured|NonTemporal$(if $(FULL),,|GEMMWorkStealing|ALaunchAllocates))' \
+test-arm64: need-go ## Test the NEON kernels under emulation (needs clang-22, aarch64-linux-gnu-gcc and qemu-aarch64)
+	@hash clang-22 aarch64-linux-gnu-gcc qemu-aarch64 || \
+		{ echo "on Debian: apt-get install clang-22 gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user" >&2; exit 1; }
+	GOFSDP_MEDIUM=$(FULL) GOFSDP_EMULATED=1 $(ARM64) $(GO_TEST) -short -skip '^Test(PoolStress|Bind|Measured|NonTemporal$(if $(FULL),,|GEMMWorkStealing|ALaunchAllocates))' \
 		-exec 'qemu-aarch64 -cpu cortex-a72 -L /usr/aarch64-linux-gnu' $(ARGS) ./cpu ./internal/kernel/simd
-	GOARCH=arm64 CGO_ENABLED=1 CC=aarch64-linux-gnu-gcc $(GO_TEST) -short -run Int8 -exec 'qemu-aarch64 -cpu neoverse-n1 -L /usr/aarch64-linux-gnu' ./cpu
+	$(ARM64) $(GO_TEST) -short -run Int8 -exec 'qemu-aarch64 -cpu neoverse-n1 -L /usr/aarch64-linux-gnu' ./cpu
 
 .PHONY: test-nocgo
 test-nocgo: need-go ## Test the build without cgo, which uses the Go reference kernels

@@ -7,6 +7,6 @@ for arg; do
 	[ "$arg" = -Wl,--unresolved-symbols=ignore-in-object-files ] || set -- "$@" "$arg"
 done
 
-# evex512 lets the functions that target AVX-512 use 512-bit registers. All other code is baseline x86-64.
+# Code is baseline x86-64, apart from the functions that name another target.
 # Clang would warn of each loop in the portable kernels that it cannot unroll.
-exec "$ZIG" cc -target x86_64-linux-gnu.2.34 -mcpu=x86_64+evex512 -Wno-pass-failed "$@"
+exec "$ZIG" cc -target x86_64-linux-gnu.2.34 -mcpu=x86_64 -Wno-pass-failed "$@"

@@ -1,6 +1,6 @@
 # Builds decode.c against llama.cpp, with its CPU backend for this machine. The Makefile copies this file
 # beside the unpacked sources.
-cmake_minimum_required(VERSION 3.18)
+cmake_minimum_required(VERSION 4.4)
 project(llama-decode C CXX)
 
 set(CMAKE_BUILD_TYPE Release)
@@ -18,4 +18,5 @@ foreach(name batch context graph hparams impl kv-cache)
 endforeach()
 
 add_executable(decode decode.c)
+target_compile_features(decode PRIVATE c_std_23)
 target_link_libraries(decode PRIVATE llama)
