@@ -3,6 +3,7 @@ package model
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -29,12 +30,11 @@ type fields struct {
 
 // readFields reads text, which must be one JSON object. A field that appears twice is a mistake.
 func readFields(text []byte, name, where string) (*fields, error) {
-	d := json.NewDecoder(bytes.NewReader(text))
+	d := jsontext.NewDecoder(bytes.NewReader(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 	fail := func(err error) (*fields, error) {
 		at := int(d.InputOffset())
-		var syntax *json.SyntaxError
-		if errors.As(err, &syntax) {
-			at = int(syntax.Offset)
+		if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+			at, err = int(syntax.ByteOffset), syntax.Err
 		}
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			at, err = len(text), errors.New("unexpected end of file")
@@ -43,34 +43,31 @@ func readFields(text []byte, name, where string) (*fields, error) {
 		return nil, fmt.Errorf("%s:%d: not valid JSON: %w", name, line, err)
 	}
 	f := &fields{name: name, where: where, raw: map[string]json.RawMessage{}, doubted: map[string]bool{}}
-	switch open, err := d.Token(); {
+	switch open, err := d.ReadToken(); {
 	case err != nil:
 		return fail(err)
-	case open != json.Delim('{'):
+	case open.Kind() != jsontext.KindBeginObject:
 		return fail(errors.New("expected an object"))
 	}
-	for d.More() {
-		token, err := d.Token()
+	for d.PeekKind() != jsontext.KindEndObject {
+		token, err := d.ReadToken()
 		if err != nil {
 			return fail(err)
 		}
-		key, ok := token.(string)
-		if !ok {
-			return fail(fmt.Errorf("%v is not a field name", token))
-		}
-		var value json.RawMessage
-		if err := d.Decode(&value); err != nil {
+		key := token.String()
+		value, err := d.ReadValue()
+		if err != nil {
 			return fail(err)
 		}
 		if first, twice := f.raw[key]; twice {
 			f.wrong(key, "appears twice: %s and %s", short(first), short(value))
 		}
-		f.raw[key] = value
+		f.raw[key] = value.Clone()
 	}
-	if _, err := d.Token(); err != nil {
+	if _, err := d.ReadToken(); err != nil {
 		return fail(err)
 	}
-	if _, err := d.Token(); err != io.EOF {
+	if _, err := d.ReadToken(); err != io.EOF {
 		return fail(errors.New("trailing data after the object"))
 	}
 	return f, nil

@@ -285,7 +285,7 @@ func TestWhatWouldChangeTheNumbersIsRefusedByNameAndValue(t *testing.T) {
 		"scaling that is no object":         {with(leastQwen2, `"rope_scaling": 8`), `rope_scaling: 8 is not an object`},
 		"a list":                            {`[]`, `config.json:1: not valid JSON: expected an object`},
 		"half a file":                       {"{\"model_type\":\n \"qwen2\",\n", `config.json:3: not valid JSON: unexpected end of file`},
-		"a comma too many":                  {"{\"model_type\": \"qwen2\",\n}", `config.json:2: not valid JSON`},
+		"a comma too many":                  {"{\"model_type\": \"qwen2\",\n}", `config.json:1: not valid JSON: invalid character ','`},
 		"a second object":                   {leastQwen2 + "{}", `config.json:1: not valid JSON: trailing data after the object`},
 		"an empty file":                     {"", `config.json:1: not valid JSON: unexpected end of file`},
 	} {

@@ -1,7 +1,7 @@
 package safetensors
 
 import (
-	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"maps"
@@ -146,9 +146,8 @@ func readIndex(path string) (map[string]string, error) {
 	var weights map[string]string
 	err = p.object(func(key string, _ int64) error {
 		if key != "weight_map" {
-			var ignored json.RawMessage
-			if err := p.tokens.Decode(&ignored); err != nil {
-				return fmt.Errorf("offset %d: invalid JSON: %w", p.offset(), err)
+			if err := p.tokens.SkipValue(); err != nil {
+				return p.invalid(err)
 			}
 			return nil
 		}
@@ -158,11 +157,10 @@ func readIndex(path string) (map[string]string, error) {
 			if err != nil {
 				return err
 			}
-			file, ok := token.(string)
-			if !ok {
+			if token.Kind() != jsontext.KindString {
 				return fmt.Errorf("offset %d: tensor %q has no file name", at, tensor)
 			}
-			weights[tensor] = file
+			weights[tensor] = token.String()
 			return nil
 		})
 	})

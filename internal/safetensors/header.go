@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -94,11 +95,10 @@ func (h *header) read(p *parser) error {
 				if err != nil {
 					return err
 				}
-				value, ok := token.(string)
-				if !ok {
+				if token.Kind() != jsontext.KindString {
 					return fmt.Errorf("offset %d: %s %q is not a string", at, metadataKey, key)
 				}
-				h.metadata[key] = value
+				h.metadata[key] = token.String()
 				return nil
 			})
 		}
@@ -126,11 +126,10 @@ func (t *placed) read(p *parser) error {
 			if err != nil {
 				return err
 			}
-			name, ok := token.(string)
-			if !ok {
+			if token.Kind() != jsontext.KindString {
 				return fmt.Errorf("offset %d: dtype is not a string", at)
 			}
-			if t.DType, err = ParseDType(name); err != nil {
+			if t.DType, err = ParseDType(token.String()); err != nil {
 				p.mistake("tensor %q (offset %d): %w", t.Name, at, err)
 			}
 		case "shape":
@@ -250,16 +249,16 @@ func formatHeader(tensors []placed, metadata map[string]string, align int) ([]by
 // parser walks JSON token by token, so that duplicate keys are seen and nesting
 // that nobody asked for ends the walk instead of the stack.
 type parser struct {
-	tokens   *json.Decoder
+	tokens   *jsontext.Decoder
 	base     int64 // place in the file of the text's first byte
 	mistakes []error
 	omitted  int
 }
 
 func newParser(text []byte, base int64) *parser {
-	p := &parser{tokens: json.NewDecoder(bytes.NewReader(text)), base: base}
-	p.tokens.UseNumber()
-	return p
+	// Duplicates are errors only in the objects that are read, not in those that are skipped.
+	tokens := jsontext.NewDecoder(bytes.NewReader(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	return &parser{tokens: tokens, base: base}
 }
 
 // mistake notes something wrong that does not hinder reading on.
@@ -282,24 +281,33 @@ func (p *parser) err() error {
 
 func (p *parser) offset() int64 { return p.base + p.tokens.InputOffset() }
 
-func (p *parser) next() (json.Token, error) {
-	token, err := p.tokens.Token()
-	if err == nil {
-		return token, nil
-	}
-	if errors.Is(err, io.EOF) {
+// invalid describes an error of the decoder.
+func (p *parser) invalid(err error) error {
+	at := p.offset()
+	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		at, err = p.base+syntax.ByteOffset, syntax.Err
+	} else if err == io.EOF {
 		err = io.ErrUnexpectedEOF
 	}
-	return nil, fmt.Errorf("offset %d: invalid JSON: %w", p.offset(), err)
+	return fmt.Errorf("offset %d: invalid JSON: %w", at, err)
+}
+
+// next returns a token that is valid until the next read.
+func (p *parser) next() (jsontext.Token, error) {
+	token, err := p.tokens.ReadToken()
+	if err != nil {
+		return token, p.invalid(err)
+	}
+	return token, nil
 }
 
 // delim reads one token, which must be the delimiter d.
-func (p *parser) delim(d json.Delim) error {
+func (p *parser) delim(d jsontext.Kind) error {
 	token, err := p.next()
 	if err != nil {
 		return err
 	}
-	if token != d {
+	if token.Kind() != d {
 		return fmt.Errorf("offset %d: found %v where %q is expected", p.offset(), token, d.String())
 	}
 	return nil
@@ -312,12 +320,12 @@ func (p *parser) object(member func(key string, at int64) error) error {
 		return err
 	}
 	seen := map[string]bool{}
-	for p.tokens.More() {
+	for p.tokens.PeekKind() != '}' {
 		token, err := p.next()
 		if err != nil {
 			return err
 		}
-		key, at := token.(string), p.offset() // JSON's keys are strings, the decoder sees to it
+		key, at := token.String(), p.offset() // JSON's keys are strings, the decoder sees to it
 		if seen[key] {
 			return fmt.Errorf("offset %d: duplicate key %q", at, key)
 		}
@@ -336,16 +344,16 @@ func (p *parser) numbers(what string) ([]int64, error) {
 		return nil, fmt.Errorf("%s: %w", what, err)
 	}
 	list := []int64{}
-	for p.tokens.More() {
+	for p.tokens.PeekKind() != ']' {
 		token, err := p.next()
 		if err != nil {
 			return nil, err
 		}
-		number, ok := token.(json.Number)
-		if !ok {
+		if token.Kind() != jsontext.KindNumber {
 			return nil, fmt.Errorf("offset %d: %s has %v where a number is expected", p.offset(), what, token)
 		}
-		n, err := strconv.ParseInt(number.String(), 10, 64)
+		number := token.String()
+		n, err := strconv.ParseInt(number, 10, 64)
 		if err != nil || number[0] == '-' {
 			return nil, fmt.Errorf("offset %d: %s has %s, which is not an integer from 0 to 2^63-1", p.offset(), what, number)
 		}
@@ -356,12 +364,12 @@ func (p *parser) numbers(what string) ([]int64, error) {
 
 // end checks that nothing but blanks follows.
 func (p *parser) end() error {
-	token, err := p.tokens.Token()
+	token, err := p.tokens.ReadToken()
 	if errors.Is(err, io.EOF) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("offset %d: invalid JSON: %w", p.offset(), err)
+		return p.invalid(err)
 	}
 	return fmt.Errorf("offset %d: %v after the end of the object", p.offset(), token)
 }

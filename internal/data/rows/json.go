@@ -4,11 +4,10 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
-
-	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/base/thirdparty"
 )
@@ -25,12 +24,12 @@ func readJSONL(r *bufio.Reader, out *emitter) error {
 		// Concatenated files have a byte order mark in the middle.
 		switch value := bytes.TrimSpace(bytes.TrimPrefix(line, []byte(BOM))); {
 		case len(value) == 0:
-		case validJSON(value):
+		case json.Valid(value):
 			more = out.row(value)
 		case bytes.Contains(value, []byte("}\r{")):
 			return errBareCR
 		default:
-			if finite := nonFiniteAsNull(value); validJSON(finite) {
+			if finite := nonFiniteAsNull(value); json.Valid(finite) {
 				out.corrected("NaN and Infinity in JSONL are null")
 				more = out.row(finite)
 			} else {
@@ -64,15 +63,6 @@ func nonFiniteAsNull(value []byte) []byte {
 	return append(out, value[copied:]...)
 }
 
-// validJSON is json.Valid. gjson is faster, but recurses without encoding/json's limit of
-// 10,000 levels, so it checks only rows with too few brackets to exceed that.
-func validJSON(value []byte) bool {
-	if len(value) <= 20_000 || bytes.Count(value, []byte("["))+bytes.Count(value, []byte("{")) <= 10_000 {
-		return gjson.ValidBytes(value)
-	}
-	return json.Valid(value)
-}
-
 var errBareCR = errors.New("lines end in a bare carriage return; save the file with LF or CRLF line endings")
 
 // appendLine appends the next line with its newline to buf, which may grow to
@@ -93,24 +83,32 @@ func appendLine(buf []byte, r *bufio.Reader) ([]byte, error) {
 	}
 }
 
+// lenientJSON accepts what json.Valid does, so that one odd row does not end the file.
+var lenientJSON = []jsontext.Options{jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true)}
+
 // jsonReader is a decoder that knows the lines of its values.
 type jsonReader struct {
-	*json.Decoder
+	*jsontext.Decoder
 	lines *lineCounter
-	value json.RawMessage
+	value []byte
 }
 
 func newJSONReader(r *bufio.Reader) *jsonReader {
 	lines := &lineCounter{r: r}
-	in := &jsonReader{Decoder: json.NewDecoder(lines), lines: lines}
-	in.UseNumber()
-	return in
+	return &jsonReader{Decoder: jsontext.NewDecoder(lines, lenientJSON...), lines: lines}
+}
+
+// more reports whether a value or a name follows. After an error it is false, and the next read returns the error.
+func (in *jsonReader) more() bool {
+	kind := in.PeekKind()
+	return kind != jsontext.KindInvalid && kind != jsontext.KindEndArray && kind != jsontext.KindEndObject
 }
 
 // next returns the next value, which is valid until the next call, and the line on which it starts.
 func (in *jsonReader) next() (value []byte, line int, err error) {
 	start := in.InputOffset()
-	err = in.Decode(&in.value)
+	value, err = in.ReadValue()
+	in.value = append(in.value[:0], value...) // more may overwrite the decoder's buffer
 	return in.value, in.lines.lineOfValue(start), err
 }
 
@@ -127,20 +125,20 @@ func readJSON(r *bufio.Reader, key string, out *emitter) error {
 		out.corrected("the rows of a JSON object's list are read")
 	}
 	if array {
-		if _, err := in.Token(); err != nil {
+		if _, err := in.ReadToken(); err != nil {
 			return jsonError(err)
 		}
 	}
 	numbered := false
-	for n := 1; in.More(); n++ {
+	for n := 1; in.more(); n++ {
 		if key == Members {
-			if _, err := in.Token(); err != nil {
+			if _, err := in.ReadToken(); err != nil {
 				return jsonError(err)
 			}
 		}
 		value, line, err := in.next()
 		end := in.InputOffset()
-		more := err == nil && in.More()
+		more := err == nil && in.more()
 		following := in.lines.lineOfValue(end)
 		if numbered = numbered || n == 1 && more && following == line; numbered {
 			line, following = n, n+1
@@ -155,11 +153,11 @@ func readJSON(r *bufio.Reader, key string, out *emitter) error {
 		out.line = following
 	}
 	if array {
-		if _, err := in.Token(); err != nil || key != "" { // wrappedList has checked the rest
+		if _, err := in.ReadToken(); err != nil || key != "" { // wrappedList has checked the rest
 			return jsonError(err)
 		}
 	}
-	switch _, err := in.Token(); err {
+	switch _, err := in.ReadToken(); err {
 	case io.EOF:
 		return nil
 	case nil:
@@ -169,17 +167,24 @@ func readJSON(r *bufio.Reader, key string, out *emitter) error {
 	}
 }
 
+// jsonError rewrites an error of jsontext for users. It drops the offset, since the caller reports the line.
 func jsonError(err error) error {
-	if err == io.EOF || err == io.ErrUnexpectedEOF {
+	syntax, isSyntax := errors.AsType[*jsontext.SyntacticError](err)
+	if isSyntax {
+		err = syntax.Err
+	}
+	if readErr := errors.Unwrap(err); readErr != nil {
+		err, isSyntax = readErr, false
+	}
+	switch {
+	case err == io.EOF || err == io.ErrUnexpectedEOF:
 		return errors.New("invalid JSON: unexpected end of file; check that the file is complete")
+	case !isSyntax:
+		return err
+	case thirdparty.JSONMayHoldNaN(err):
+		return fmt.Errorf("invalid JSON: %w; if that is NaN or Infinity, write null, or save the rows as JSONL", err)
 	}
-	if _, ok := errors.AsType[*json.SyntaxError](err); ok {
-		if thirdparty.JSONMayHoldNaN(err) {
-			return fmt.Errorf("invalid JSON: %w; if that is NaN or Infinity, write null, or save the rows as JSONL", err)
-		}
-		return fmt.Errorf("invalid JSON: %w", err)
-	}
-	return err
+	return fmt.Errorf("invalid JSON: %w", err)
 }
 
 // lineCounter maps a decoder's offsets to lines and enforces MaxRowBytes.

@@ -3,6 +3,8 @@ package rows
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -71,9 +73,9 @@ func readChat(r io.Reader, out *emitter) error {
 		return err
 	} else if len(list) > MaxRowBytes {
 		return errRowSize
-	} else if err := json.Unmarshal(list, new(json.RawMessage)); err != nil {
-		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-			out.line += bytes.Count(list[:min(int(syntax.Offset), len(list))], []byte("\n"))
+	} else if err := jsonv2.Unmarshal(list, new(jsontext.Value), lenientJSON...); err != nil {
+		if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+			out.line += bytes.Count(list[:min(int(syntax.ByteOffset), len(list))], []byte("\n"))
 		}
 		return jsonError(err)
 	}

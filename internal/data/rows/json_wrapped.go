@@ -2,7 +2,7 @@ package rows
 
 import (
 	"cmp"
-	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"io"
 
@@ -43,16 +43,16 @@ func (f *File) wrappedList(o Options) (string, error) {
 // outlineObject returns the parts of an Outline, if the only value of in is an object.
 // It returns nil for any other input, whose errors reading the rows reports.
 func outlineObject(in *jsonReader) (outline []byte, texts []NestedText) {
-	if open, _ := in.Token(); open != json.Delim('{') {
+	if open, _ := in.ReadToken(); open.Kind() != jsontext.KindBeginObject {
 		return nil, nil
 	}
 	outline = []byte{'{'}
-	for in.More() {
-		key, _ := in.Token()
-		name, ok := key.(string)
-		if !ok || len(outline) > MaxRowBytes {
+	for in.more() {
+		key, err := in.ReadToken()
+		if err != nil || len(outline) > MaxRowBytes {
 			return nil, nil
 		}
+		name := key.String()
 		noteText := func(member string, value []byte) {
 			if len(texts) == maxNestedTexts {
 				return
@@ -62,15 +62,14 @@ func outlineObject(in *jsonReader) (outline []byte, texts []NestedText) {
 				texts = append(texts, NestedText{name, member, fmt.Sprintf("%.200s", start)})
 			}
 		}
-		var err error
 		if outline, err = in.appendOutline(appendKey(outline, name), noteText); err != nil {
 			return nil, nil
 		}
 	}
-	if _, err := in.Token(); err != nil {
+	if _, err := in.ReadToken(); err != nil {
 		return nil, nil
 	}
-	if _, err := in.Token(); err != io.EOF {
+	if _, err := in.ReadToken(); err != io.EOF {
 		return nil, nil
 	}
 	return append(outline, '}'), texts
@@ -79,28 +78,29 @@ func outlineObject(in *jsonReader) (outline []byte, texts []NestedText) {
 // appendOutline consumes the next value, which may exceed MaxRowBytes if its parts do not.
 // If it is an object, onMember gets its members.
 func (in *jsonReader) appendOutline(b []byte, onMember func(key string, value []byte)) ([]byte, error) {
-	token, err := in.Token()
-	if err != nil {
-		return nil, err
-	}
-	open, ok := token.(json.Delim)
-	if !ok {
-		scalar, err := json.Marshal(token)
+	open := in.PeekKind()
+	if open != jsontext.KindBeginObject && open != jsontext.KindBeginArray {
+		scalar, err := in.ReadValue()
 		return append(b, scalar...), err
 	}
+	if _, err := in.ReadToken(); err != nil {
+		return nil, err
+	}
 	b = append(b, byte(open))
-	for n := 0; in.More(); n++ {
-		var key json.Token
-		if open == '{' {
-			if key, err = in.Token(); err != nil {
+	for n := 0; in.more(); n++ {
+		var name string
+		if open == jsontext.KindBeginObject {
+			key, err := in.ReadToken()
+			if err != nil {
 				return nil, err
 			}
+			name = key.String()
 		}
 		item, _, err := in.next()
 		if err != nil {
 			return nil, err
 		}
-		if name, isMember := key.(string); isMember {
+		if open == jsontext.KindBeginObject {
 			onMember(name, item)
 		} else if n < OutlineItems {
 			if n > 0 {
@@ -109,19 +109,18 @@ func (in *jsonReader) appendOutline(b []byte, onMember func(key string, value []
 			b = append(b, item...)
 		}
 	}
-	token, err = in.Token()
-	end, _ := token.(json.Delim)
-	return append(b, byte(end)), err
+	end, err := in.ReadToken()
+	return append(b, byte(end.Kind())), err
 }
 
 // seekMember consumes an object up to the value of key, which it must have.
 func (in *jsonReader) seekMember(key string) error {
-	if _, err := in.Token(); err != nil {
+	if _, err := in.ReadToken(); err != nil {
 		return err
 	}
 	for {
-		name, err := in.Token()
-		if err != nil || name == key {
+		name, err := in.ReadToken()
+		if err != nil || name.String() == key {
 			return err
 		}
 		if _, err := in.appendOutline(nil, func(string, []byte) {}); err != nil {
