@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/gofsdp/gofsdp/internal/data/rows"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
 // pieceBytes is the amount of text that is read or tokenized at once.
@@ -107,7 +108,7 @@ func lastBoundary(b []byte) int {
 		after, _ := utf8.DecodeRune(b[i+size:])
 		switch {
 		case unicode.IsSpace(before):
-		case at == ' ', strings.ContainsRune("\r\n。，、", at) && (unicode.IsLetter(before) || unicode.IsNumber(before)):
+		case at == ' ', strings.ContainsRune("\r\n。，、", at) && tokenizer.IsLetterOrNumber(before):
 			return i
 		case at == '\n' && !unicode.IsSpace(after):
 			return i + 1

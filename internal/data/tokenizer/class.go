@@ -17,67 +17,42 @@ const (
 	newline              // \r or \n
 )
 
-// The letters, marks and numbers that Unicode 15.1 and 16 added. Go's tables are
-// those of Unicode 15, the regular expressions of Hugging Face's library know
+// unicode17 are the letters, marks and numbers that Unicode 17 added. Go's tables
+// have them, but the regular expressions of Hugging Face's library know only
 // version 16 (measured with tokenizers 0.23.3, every code point).
-var (
-	newLetters = &unicode.RangeTable{
-		R16: []unicode.Range16{{0x1C89, 0x1C8A, 1}, {0xA7CB, 0xA7CD, 1}, {0xA7DA, 0xA7DC, 1}},
-		R32: []unicode.Range32{
-			{0x105C0, 0x105F3, 1},
-			{0x10D4A, 0x10D65, 1},
-			{0x10D6F, 0x10D85, 1},
-			{0x10EC2, 0x10EC4, 1},
-			{0x11380, 0x11389, 1},
-			{0x1138B, 0x1138B, 1},
-			{0x1138E, 0x1138E, 1},
-			{0x11390, 0x113B5, 1},
-			{0x113B7, 0x113B7, 1},
-			{0x113D1, 0x113D1, 1},
-			{0x113D3, 0x113D3, 1},
-			{0x11BC0, 0x11BE0, 1},
-			{0x13460, 0x143FA, 1},
-			{0x16100, 0x1611D, 1},
-			{0x16D40, 0x16D6C, 1},
-			{0x18CFF, 0x18CFF, 1},
-			{0x1E5D0, 0x1E5ED, 1},
-			{0x1E5F0, 0x1E5F0, 1},
-			{0x2EBF0, 0x2EE5D, 1},
-		},
-	}
-	newMarks = &unicode.RangeTable{
-		R16: []unicode.Range16{{0x0897, 0x0897, 1}},
-		R32: []unicode.Range32{
-			{0x10D69, 0x10D6D, 1},
-			{0x10EFC, 0x10EFC, 1},
-			{0x113B8, 0x113C0, 1},
-			{0x113C2, 0x113C5, 3},
-			{0x113C7, 0x113CA, 1},
-			{0x113CC, 0x113D0, 1},
-			{0x113D2, 0x113D2, 1},
-			{0x113E1, 0x113E2, 1},
-			{0x11F5A, 0x11F5A, 1},
-			{0x1611E, 0x1612F, 1},
-			{0x1E5EE, 0x1E5EF, 1},
-		},
-	}
-	newNumbers = &unicode.RangeTable{
-		R32: []unicode.Range32{
-			{0x10D40, 0x10D49, 1},
-			{0x116D0, 0x116E3, 1},
-			{0x11BF0, 0x11BF9, 1},
-			{0x16130, 0x16139, 1},
-			{0x16D70, 0x16D79, 1},
-			{0x1CCF0, 0x1CCF9, 1},
-			{0x1E5F1, 0x1E5FA, 1},
-		},
-	}
-	// The pre-tokenizer Digits asks Rust's char::is_numeric, which knows
-	// Unicode 17 there.
-	newDigits = &unicode.RangeTable{
-		R32: []unicode.Range32{{0x11DE0, 0x11DE9, 1}, {0x16FF4, 0x16FF6, 1}},
-	}
-)
+var unicode17 = &unicode.RangeTable{
+	R16: []unicode.Range16{
+		{0x088F, 0x088F, 1},
+		{0x0C5C, 0x0C5C, 1},
+		{0x0CDC, 0x0CDC, 1},
+		{0x1ACF, 0x1ADD, 1},
+		{0x1AE0, 0x1AEB, 1},
+		{0xA7CE, 0xA7CF, 1},
+		{0xA7D2, 0xA7D2, 1},
+		{0xA7D4, 0xA7D4, 1},
+		{0xA7F1, 0xA7F1, 1},
+	},
+	R32: []unicode.Range32{
+		{0x10940, 0x10959, 1},
+		{0x10EC5, 0x10EC7, 1},
+		{0x10EFA, 0x10EFB, 1},
+		{0x11B60, 0x11B67, 1},
+		{0x11DB0, 0x11DDB, 1},
+		{0x11DE0, 0x11DE9, 1},
+		{0x16EA0, 0x16EB8, 1},
+		{0x16EBB, 0x16ED3, 1},
+		{0x16FF2, 0x16FF6, 1},
+		{0x187F8, 0x187FF, 1},
+		{0x18D09, 0x18D1E, 1},
+		{0x18D80, 0x18DF2, 1},
+		{0x1E6C0, 0x1E6DE, 1},
+		{0x1E6E0, 0x1E6F5, 1},
+		{0x1E6FE, 0x1E6FF, 1},
+		{0x2B73A, 0x2B73F, 1},
+		{0x2CEA2, 0x2CEAD, 1},
+		{0x323B0, 0x33479, 1},
+	},
+}
 
 // classOf looks a character up in the Unicode tables.
 func classOf(r rune) class {
@@ -86,12 +61,20 @@ func classOf(r rune) class {
 		return newline
 	case unicode.IsSpace(r):
 		return blank
-	case unicode.IsLetter(r) || unicode.Is(newLetters, r):
+	case unicode.Is(unicode17, r):
+		return other
+	case unicode.IsLetter(r):
 		return letter
-	case unicode.IsNumber(r) || unicode.Is(newNumbers, r):
+	case unicode.IsNumber(r):
 		return number
 	}
 	return other
+}
+
+// IsLetterOrNumber reports whether the splitting patterns take r as \p{L} or \p{N}.
+func IsLetterOrNumber(r rune) bool {
+	c := classOf(r)
+	return c == letter || c == number
 }
 
 // ascii has the classes of the first 128 characters.
@@ -149,15 +132,16 @@ func isMark(s string, c class) bool {
 		return false
 	}
 	r, _ := utf8.DecodeRuneInString(s)
-	return unicode.In(r, unicode.M, newMarks)
+	return unicode.IsMark(r) && !unicode.Is(unicode17, r)
 }
 
-// digitAt is classAt for the pre-tokenizer Digits.
+// digitAt is classAt for the pre-tokenizer Digits. That asks Rust's
+// char::is_numeric, which knows Unicode 17.
 func digitAt(s string, i int) (bool, int) {
 	c, size := classAt(s, i)
 	if c == other && size == 4 {
 		r, _ := utf8.DecodeRuneInString(s[i:])
-		return unicode.Is(newDigits, r), size
+		return unicode.IsNumber(r), size
 	}
 	return c == number, size
 }

@@ -11,36 +11,40 @@ import (
 )
 
 // Hugging Face's library composes with the tables of Unicode 9 (measured with
-// tokenizers 0.23.3, every code point), Go with those of Unicode 15. Marks
+// tokenizers 0.23.3, every code point), Go with those of Unicode 17. Marks
 // that are younger than Unicode 9 are neither reordered nor composed there, so
 // they are not here. x/text has a second difference: it breaks runs of more
 // than 30 marks with a U+034F, which a tokenizer must not. Hence only its
 // tables are used, and the algorithm (Unicode standard, section 3.11) is below.
 
-// youngMarks are the characters with a combining class that Unicode 10 to 15
+// youngMarks are the characters with a combining class that Unicode 10 to 17
 // added.
 var youngMarks = &unicode.RangeTable{
 	R16: []unicode.Range16{
 		{0x07FD, 0x07FD, 1},
-		{0x0898, 0x089F, 1},
+		{0x0897, 0x089F, 1},
 		{0x08CA, 0x08D3, 1},
 		{0x09FE, 0x09FE, 1},
 		{0x0C3C, 0x0C3C, 1},
 		{0x0D3B, 0x0D3C, 1},
 		{0x0EBA, 0x0EBA, 1},
 		{0x1715, 0x1715, 1},
-		{0x1ABF, 0x1ACE, 1},
+		{0x1ABF, 0x1ADD, 1},
+		{0x1AE0, 0x1AEB, 1},
 		{0x1DF6, 0x1DFA, 1},
 		{0xA82C, 0xA82C, 1},
 	},
 	R32: []unicode.Range32{
 		{0x10D24, 0x10D27, 1},
+		{0x10D69, 0x10D6D, 1},
 		{0x10EAB, 0x10EAC, 1},
+		{0x10EFA, 0x10EFB, 1},
 		{0x10EFD, 0x10EFF, 1},
 		{0x10F46, 0x10F50, 1},
 		{0x10F82, 0x10F85, 1},
 		{0x11070, 0x11070, 1},
 		{0x1133B, 0x1133B, 1},
+		{0x113CE, 0x113D0, 1},
 		{0x1145E, 0x1145E, 1},
 		{0x11839, 0x1183A, 1},
 		{0x1193D, 0x1193E, 1},
@@ -53,18 +57,38 @@ var youngMarks = &unicode.RangeTable{
 		{0x11D44, 0x11D45, 1},
 		{0x11D97, 0x11D97, 1},
 		{0x11F41, 0x11F42, 1},
+		{0x1612F, 0x1612F, 1},
 		{0x16FF0, 0x16FF1, 1},
 		{0x1E08F, 0x1E08F, 1},
 		{0x1E130, 0x1E136, 1},
 		{0x1E2AE, 0x1E2AE, 1},
 		{0x1E2EC, 0x1E2EF, 1},
 		{0x1E4EC, 0x1E4EF, 1},
+		{0x1E5EE, 0x1E5EF, 1},
+		{0x1E6E3, 0x1E6E3, 1},
+		{0x1E6E6, 0x1E6E6, 1},
+		{0x1E6EE, 0x1E6EF, 1},
+		{0x1E6F5, 0x1E6F5, 1},
 	},
 }
 
-// youngComposite is the one composite that Unicode 10 to 15 added, the vowel
-// sign O of Dives Akuru.
-const youngComposite = "\U00011938"
+// youngComposites are the characters with a canonical decomposition that
+// Unicode 10 to 17 added.
+var youngComposites = &unicode.RangeTable{
+	R32: []unicode.Range32{
+		{0x105C9, 0x105C9, 1},
+		{0x105E4, 0x105E4, 1},
+		{0x11383, 0x11383, 1},
+		{0x11385, 0x11385, 1},
+		{0x1138E, 0x1138E, 1},
+		{0x11391, 0x11391, 1},
+		{0x113C5, 0x113C5, 1},
+		{0x113C7, 0x113C8, 1},
+		{0x11938, 0x11938, 1},
+		{0x16121, 0x16128, 1},
+		{0x16D68, 0x16D6A, 1},
+	},
+}
 
 // composed returns text in normalization form C. Text that is composed
 // already, nearly all there is, is returned as it is.
@@ -157,7 +181,8 @@ func appendComposed(out []byte, text string) []byte {
 func decomposedAt(text string, i int) ([]byte, int) {
 	p := norm.NFD.PropertiesString(text[i:])
 	next := i + p.Size()
-	if d := p.Decomposition(); d != nil && text[i:next] != youngComposite {
+	r, _ := utf8.DecodeRuneInString(text[i:])
+	if d := p.Decomposition(); d != nil && !unicode.Is(youngComposites, r) {
 		return d, next
 	}
 	return []byte(text[i:next]), next
@@ -214,7 +239,7 @@ var composites = sync.OnceValue(func() map[[2]rune]rune {
 	pairs := make(map[[2]rune]rune, 1024)
 	for r := rune(0xC0); r < 0x20000; r++ {
 		s := string(r)
-		if 0xAC00 <= r && r < 0xE000 || s == youngComposite {
+		if 0xAC00 <= r && r < 0xE000 || unicode.Is(youngComposites, r) {
 			continue
 		}
 		decomposition := norm.NFD.PropertiesString(s).Decomposition()

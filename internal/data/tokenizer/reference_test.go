@@ -68,11 +68,11 @@ func anyText(bytes bool) *rapid.Generator[string] {
 	if bytes {
 		fragments = append(fragments, "\xff", "\xc3", "\xe4\xb8", "\x80", "\xed\xa0\x80", "\xf0\x9f")
 	}
-	young := func(r rune) bool { return unicode.In(r, newLetters, newMarks, newNumbers, newDigits) }
+	young := func(r rune) bool { return unicode.Is(unicode17, r) }
 	return rapid.Custom(func(t *rapid.T) string {
 		part := rapid.OneOf(rapid.SampledFrom(fragments), rapid.String())
 		s := strings.Join(rapid.SliceOfN(part, 0, 12).Draw(t, "parts"), "")
-		return strings.Map(func(r rune) rune { // Go's expressions do not know them
+		return strings.Map(func(r rune) rune { // Hugging Face's expressions do not know them
 			if young(r) {
 				return -1
 			}

@@ -38,15 +38,13 @@ func TestDecodingGivesTheComposedTextBackWhereTheFileAsksForNFC(t *testing.T) {
 }
 
 // isYoung are the characters that Unicode 9 cannot compose or reorder.
-func isYoung(r rune) bool {
-	return unicode.Is(youngMarks, r) || string(r) == youngComposite || r == 0x11935 || r == 0x11930
-}
+func isYoung(r rune) bool { return unicode.In(r, youngMarks, youngComposites) }
 
 func TestCompositionIsThatOfTheTextPackage(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := anyText(true).Draw(t, "text")
 		want := norm.NFC.String(s)
-		if strings.Count(want, "\u034f") > strings.Count(s, "\u034f") || strings.ContainsFunc(s, isYoung) {
+		if strings.Count(want, "\u034f") > strings.Count(s, "\u034f") || strings.ContainsFunc(s+want, isYoung) {
 			t.Skip("a run of marks that x/text breaks, or a mark younger than Hugging Face's tables")
 		}
 		if got := composed(s); got != want {
