@@ -39,7 +39,7 @@ def compile_kernel(name: str) -> str:
     compiled = triton.compile(
         ASTSource(function, signature, attrs=attrs),
         target=GPUTarget("cuda", 89, 32),
-        options={"num_warps": WARPS, "num_stages": 3},
+        options={"num_warps": WARPS, "num_stages": 3, "enable_fp_fusion": True},
     )
     code = [line.partition("//")[0].strip() for line in compiled.asm["ptx"].splitlines()]
     if any(line.startswith((".file", ".loc\t", ".loc ", ".section")) for line in code):

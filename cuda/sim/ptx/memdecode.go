@@ -11,7 +11,7 @@ var memoryDecoders = map[string]func(d *decoder, in *inst) error{
 	"ldmatrix": decodeLdmatrix, "cp": decodeCopy, "prefetch": decodePrefetch, "membar": decodeFence, "fence": decodeFence,
 }
 
-var spaces = map[string]space{"global": global, "shared": shared, "local": local, "param": param, "const": constant}
+var spaces = map[string]space{"global": global, "shared": shared, "shared::cta": shared, "local": local, "param": param, "const": constant}
 
 // hint reports whether a load or store modifier can be ignored. These are cache hints and memory-ordering
 // qualifiers, which blocks that share only atomics cannot observe.
