@@ -3,7 +3,6 @@
 import csv
 import functools
 import json
-import os
 import sys
 from contextlib import ExitStack
 from itertools import pairwise
@@ -36,10 +35,11 @@ def start_peer(harness: Harness, name: str, task: Record, cleanup: ExitStack) ->
     path = harness.work / f"{name}.json"
     path.write_text(json.dumps({"task": task} | PEERS[name]))
     environment = tuned_environment() | {"HF_HUB_OFFLINE": "1"}
-    if PEERS[name]["library"] == "unsloth":
-        [packages] = ROOT.glob(".venv/unsloth/lib/*/site-packages")
-        environment["PYTHONPATH"] += f"{os.pathsep}{packages}"
-    command = [sys.executable, str(ROOT / "bench/finetune/epoch_peer.py"), str(path)]
+    python = sys.executable
+    if PEERS[name]["library"] == "unsloth":  # it needs older releases than those on PYTHONPATH
+        python = str(ROOT / ".venv/unsloth/bin/python")
+        environment["PYTHONPATH"] = ""
+    command = [python, str(ROOT / "bench/finetune/epoch_peer.py"), str(path)]
     return PausedRun(lambda run: [*command, str(run)], harness.work, cleanup, environment)
 
 

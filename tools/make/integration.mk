@@ -68,6 +68,16 @@ test-video: need-go need-cc .venv/video/ready ## Test video files with real PyAV
 	GOFSDP_VIDEO_BIN=$(CURDIR)/.venv/video/bin $(GO_TEST) -count=1 -run PyAV \
 		$$(grep -rl --include='*_test.go' '^func Test.*PyAV' ./*/ | xargs -n1 dirname | sort -u) $(ARGS)
 
+# python3 is a link, because the one beside python3.15 may be another version, or pyenv's shim, which follows .python-version.
+test-on-newest-python = PATH="$(CURDIR)/.cache/newest-python:$$PATH" $(GO_TEST) -count=1 $(if $(FULL),,-short)
+
+.PHONY: test-python
+test-python: need-go need-cc ## Test the embedded Python on Python 3.15; FULL=1 adds the long tests (python3.15)
+	@mkdir -p .cache/newest-python
+	python=$$(python3.15 -c 'import sys; print(sys.executable)') && ln -sf "$$python" .cache/newest-python/python3
+	$(test-on-newest-python) ./internal/rl/reward ./internal/rl/endpoint ./internal/rl/pydeps ./internal/data/videofile
+	$(test-on-newest-python) -run '^Test(Notebook|ProxyForwards)' ./internal/initconfig/recipe ./deploy
+
 .PHONY: test-s3
 test-s3: need-go need-cc .cache/s3/ready ## Test s3:// storage against SeaweedFS on loopback (micromamba, network once)
 	GOFSDP_WEED=$(CURDIR)/.cache/s3/bin/weed $(GO_TEST) -count=1 -p 4 -run '^TestS3' \
@@ -131,7 +141,8 @@ test-huggingface: need-go need-cc .venv/model/ready .venv/pixels/ready ## Test m
 		$(GO_TEST) -count=1 -run 'Transformers|HuggingFaceHub' ./internal/checkpoint/hf ./cmd/gofsdp ./model ./internal/train ./internal/fetch
 
 .venv/pixels/ready .venv/digits/ready: PIP_INSTALL := --no-deps
-.venv/trl/ready .venv/unsloth/ready: PIP_INSTALL := --no-deps --no-compile
+.venv/trl/ready: PIP_INSTALL := --no-deps --no-compile
+.venv/unsloth/ready: PIP_INSTALL := --no-compile
 
 .PHONY: test-chat
 test-chat: need-go .venv/model/ready .venv/trl/ready ## Compare templates with Jinja2, and real models' with transformers (network, Python, 6 GB)
@@ -147,10 +158,14 @@ test-trl: need-go need-cc .venv/model/ready .venv/trl/ready $(FULL_MODELS) ## Co
 	GOFSDP_PYTHON=$(REFERENCE_PYTHON) GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./internal/train ./internal/rl/reward ./internal/rl/toolchat $(ARGS)
 
 .PHONY: test-agents
-test-agents: need-go need-cc .venv/agents/ready ## Train agents of seven frameworks (network once, Python)
-	FULL=1 GOFSDP_AGENTS_BIN=$(CURDIR)/.venv/agents/bin $(GO_TEST) -count=1 -run AgentFrameworks ./internal/train
+test-agents: need-go need-cc .venv/agents/ready .venv/verifiers/ready ## Train agents of seven frameworks (network once, Python)
+	FULL=1 GOFSDP_AGENTS_BIN=$(CURDIR)/.venv/agents/bin GOFSDP_VERIFIERS_BIN=$(CURDIR)/.venv/verifiers/bin \
+		$(GO_TEST) -count=1 -run AgentFrameworks ./internal/train $(ARGS)
 
-.venv/trl-0.12/ready .venv/trl-0.22/ready: PIP_INSTALL := --no-deps --no-compile
+# Their pins have no wheels for newer Pythons.
+.venv/trl-0.12/ready .venv/trl-0.22/ready: override PYTHON := python3.11
+.venv/trl-0.12/ready: PIP_INSTALL := --no-deps --no-compile
+.venv/trl-0.22/ready: PIP_INSTALL := --no-compile
 
 .PHONY: test-scripts
 test-scripts: need-go need-cc $(patsubst %,.venv/%/ready,model trl pixels $(if $(FULL),trl-0.22 trl-0.12 unsloth)) ## Compare init's imports of Python scripts with their trainers (network once, Python, 6 GB)

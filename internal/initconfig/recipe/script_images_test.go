@@ -13,7 +13,7 @@ import (
 
 func TestScriptImagesMatchTheProcessor(t *testing.T) {
 	testtier.Full(t)
-	recorder := enterScripts(t, "1.20")
+	recorder := enterScripts(t, "latest")
 	cfg, err := importScript(t, "python image_forms.py")
 	must(t, err)
 	run(t, exec.CommandContext(t.Context(), "python", recorder, "step.json", "image_forms.py"))

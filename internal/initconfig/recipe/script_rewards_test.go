@@ -15,7 +15,7 @@ import (
 // enterRewardScripts is enterScripts with credentials in the environment, and with the Hub's model test/tiny in the cache.
 func enterRewardScripts(t *testing.T) {
 	testtier.Full(t)
-	enterScripts(t, "1.20")
+	enterScripts(t, "latest")
 	for name, value := range map[string]string{
 		"JUDGE_API_KEY": "planted0123456789abcdef", "AZURE_OPENAI_APIKEY": "planted1-azure", "PGPASSWORD": "planted",
 		"DB_PASSWORD": "planted2 p@ss", "DATABASE_URL": "postgres://me:planted3456@db/scores", "gemini": "planted-colab",

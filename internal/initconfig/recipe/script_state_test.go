@@ -13,7 +13,7 @@ import (
 
 func TestScriptChangesToGRPOAreCarriedOrRefused(t *testing.T) {
 	testtier.Full(t)
-	enterScripts(t, "1.20")
+	enterScripts(t, "latest")
 	keys, _ := wantRefusals(t, "changed_rl.py")
 	got, err := importScript(t, "python changed_rl.py", keys...)
 	must(t, err)

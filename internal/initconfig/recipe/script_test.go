@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -18,13 +19,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
-// releases are the environments of each release of TRL, in the order of the import path. PyTorch is in model.
+// releases are the environments of each release of TRL, in the order of the import path. The last has the interpreter.
 var releases = map[string][]string{
-	"1.20": {"trl", "pixels"},
-	"0.22": {"trl-0.22", "trl"},
-	"0.12": {"trl-0.12", "trl-0.22", "trl"},
-
-	"unsloth": {"unsloth", "trl", "pixels"},
+	"latest":  {"trl", "pixels", "model"},
+	"0.22":    {"trl-0.22"},
+	"0.12":    {"trl-0.12", "trl-0.22"},
+	"unsloth": {"unsloth"},
 }
 
 // enterScripts is enterFixture with testdata's scripts, and with a release of TRL as python. It returns the path of first_step.py.
@@ -33,8 +33,10 @@ func enterScripts(t *testing.T, release string) string {
 	if environments == "" {
 		t.Skip("set GOFSDP_TRAINERS, or run make test-scripts")
 	}
+	names := releases[release]
+	base := names[len(names)-1]
 	var packages []string
-	for _, name := range releases[release] {
+	for _, name := range names[:len(names)-1] {
 		found, _ := filepath.Glob(filepath.Join(environments, name, "lib/*/site-packages"))
 		packages = append(packages, found...)
 	}
@@ -50,7 +52,7 @@ func enterScripts(t *testing.T, release string) string {
 	}
 	must(t, os.CopyFS(".", os.DirFS(filepath.Join(dir, "testdata/scripts"))))
 	for name, value := range map[string]string{
-		"PATH":       filepath.Join(environments, "model/bin") + ":" + os.Getenv("PATH"),
+		"PATH":       filepath.Join(environments, base, "bin") + ":" + os.Getenv("PATH"),
 		"PYTHONPATH": strings.Join(packages, ":"), "HF_HUB_DISABLE_TELEMETRY": "1", "OMP_NUM_THREADS": "1",
 		"UNSLOTH_DISABLE_STATISTICS": "1", "UNSLOTH_AUTO_INSTALL": "0", "UNSLOTH_CPU_BF16": "0", // for first_step.py
 	} {
@@ -100,12 +102,12 @@ json.dump(config, open("adapter/adapter_config.json", "w"))`))
 // Each script's first step has all of its rows, so that their order does not matter.
 func TestScriptsMatchTheirTrainers(t *testing.T) {
 	for _, c := range []struct{ release, command string }{
-		{"1.20", "sft.py --epochs 2"},
-		{"1.20", "labels.py"},
-		{"1.20", "dpo.py"},
-		{"1.20", "packed.py"},
-		{"1.20", "images.py"},
-		{"1.20", "image_rl.py"},
+		{"latest", "sft.py --epochs 2"},
+		{"latest", "labels.py"},
+		{"latest", "dpo.py"},
+		{"latest", "packed.py"},
+		{"latest", "images.py"},
+		{"latest", "image_rl.py"},
 		{"unsloth", "unsloth_sft.py --explicit"},
 		{"0.22", "sft.py --epochs 2.5"},
 		{"0.22", "labels.py"},
@@ -115,7 +117,7 @@ func TestScriptsMatchTheirTrainers(t *testing.T) {
 		{"0.12", "dpo.py"},
 	} {
 		t.Run(c.release+" "+c.command, func(t *testing.T) {
-			if c.release != "1.20" || c.command != "labels.py" {
+			if c.release != "latest" || c.command != "labels.py" {
 				testtier.Full(t)
 			}
 			recorder := enterScripts(t, c.release)
@@ -150,7 +152,7 @@ func TestScriptsMatchTheirTrainers(t *testing.T) {
 
 func TestScriptReportsPartialEpochsAndSkippedCommands(t *testing.T) {
 	testtier.Full(t)
-	enterScripts(t, "1.20")
+	enterScripts(t, "latest")
 	writeFile(t, "cells.ipynb", toJSON(object{"cells": []object{
 		{"cell_type": "code", "source": "!pip install trl\n!head -9 all.jsonl > few.jsonl\nimport labels"},
 	}}))
@@ -181,7 +183,7 @@ func wantNoSecret(t *testing.T, got imported) {
 }
 
 func TestScriptForGPUsGetsTheirJob(t *testing.T) {
-	for _, release := range []string{"1.20", "0.22"} {
+	for _, release := range []string{"latest", "0.22"} {
 		t.Run(release, func(t *testing.T) {
 			testtier.Full(t)
 			enterScripts(t, release)
@@ -204,7 +206,7 @@ func TestScriptForGPUsGetsTheirJob(t *testing.T) {
 }
 
 func TestScriptWithFlashAttentionKeepsPackedRowsApart(t *testing.T) {
-	for _, release := range []string{"1.20", "0.22"} {
+	for _, release := range []string{"latest", "0.22"} {
 		t.Run(release, func(t *testing.T) {
 			testtier.Full(t)
 			enterScripts(t, release)
@@ -252,7 +254,7 @@ func wantRefusals(t *testing.T, file string) (keys []string, refusal error) {
 }
 
 func TestScriptRefusalsNameTheirLines(t *testing.T) {
-	enterScripts(t, "1.20")
+	enterScripts(t, "latest")
 	keys, refusal := wantRefusals(t, "refused.py")
 	for _, change := range []string{"class of model.layers.0.mlp.act_fn", "variance_epsilon of model.norm"} {
 		if !strings.Contains(fmt.Sprint(refusal), change) {
@@ -269,14 +271,72 @@ func TestScriptRefusalsNameTheirLines(t *testing.T) {
 
 func TestScriptChangesToAdaptersAreCarriedOrRefused(t *testing.T) {
 	testtier.Full(t)
-	enterScripts(t, "1.20")
+	enterScripts(t, "latest")
 	got, err := importScript(t, "python lora_changes.py")
 	must(t, err)
 	wantImport(t, got, map[string]string{"train.lora.rank": "4", "train.lora.alpha": "32", "train.lora.dropout": "0.25"})
 }
 
+// The import would refuse a reference other than the model with its loaded adapter.
+func TestScriptWithPeftModel(t *testing.T) {
+	for _, objective := range []string{"sft", "dpo", "grpo"} {
+		for adapter, want := range map[string]map[string]string{
+			"fresh":  {"model": "./Qwen2.5-tiny", "train.lora.rank": "4"},
+			"loaded": {"model": "./adapter", "train.lora.base_model": "./Qwen2.5-tiny"},
+		} {
+			t.Run(objective+" "+adapter, func(t *testing.T) {
+				if objective != "dpo" || adapter != "fresh" {
+					testtier.Full(t)
+				}
+				enterScripts(t, "latest")
+				if adapter == "loaded" {
+					writeAdapter(t)
+				}
+				got, err := importScript(t, "python peft_model.py "+objective+" "+adapter)
+				must(t, err)
+				want["train.objective"] = objective
+				wantImport(t, got, want)
+			})
+		}
+	}
+}
+
+// transformers wraps attention with the package kernels, which a project's module of that name must not pass for.
+func TestScriptWithOwnKernelsModuleIsRefused(t *testing.T) {
+	testtier.Full(t)
+	enterScripts(t, "0.22")
+	writeFile(t, "kernels.py", "def forward(self, x):\n    return x\n")
+	writeFile(t, "patched.py", `import kernels
+from transformers.models.qwen2.modeling_qwen2 import Qwen2MLP
+Qwen2MLP.forward = kernels.forward
+import dpo`)
+	if _, err := importScript(t, "python patched.py"); !strings.Contains(fmt.Sprint(err), "kernels.py:1: forward") {
+		t.Errorf("want a refusal of forward, got: %v", err)
+	}
+}
+
+// A worker that is not a fork would run the script's top level again, without the guards.
+func TestScriptWorkersAreForks(t *testing.T) {
+	if _, err := exec.LookPath("python3"); err != nil || runtime.GOOS != "linux" {
+		t.Skip("needs python3 on Linux")
+	}
+	t.Chdir(t.TempDir())
+	writeFile(t, "workers.py", `import multiprocessing
+print("top level", flush=True)
+if __name__ == "__main__":
+    assert multiprocessing.get_start_method(allow_none=True) is None
+    worker = multiprocessing.Process(target=print, args=["worker"])
+    worker.start()
+    worker.join()`)
+	var output strings.Builder
+	_, err := importCommand(t, "python3 workers.py", initconfig.Options{Recipe: initconfig.RecipeOptions{Output: &output}})
+	if strings.Count(output.String(), "top level\n") != 1 || !strings.Contains(output.String(), "worker\n") {
+		t.Errorf("got the error %v and the output %q, want one top level and the worker", err, &output)
+	}
+}
+
 func TestScriptRewardsScoreAsTheOriginals(t *testing.T) {
-	for _, release := range []string{"1.20", "0.22"} {
+	for _, release := range []string{"latest", "0.22"} {
 		t.Run(release, func(t *testing.T) {
 			testtier.Full(t)
 			enterScripts(t, release)
@@ -360,7 +420,7 @@ func TestScriptWithUnslothGetsItsNewTokens(t *testing.T) {
 
 func TestScriptWithImagesTrainsGRPO(t *testing.T) {
 	testtier.Full(t)
-	enterScripts(t, "1.20")
+	enterScripts(t, "latest")
 	got, err := importScript(t, "python image_rl.py --grpo")
 	must(t, err)
 	wantImport(t, got, map[string]string{"data.images.root": "run-rows/images", "train.grpo.prompts_per_step": "2"})
@@ -374,7 +434,7 @@ func TestScriptWithImagesTrainsGRPO(t *testing.T) {
 
 func TestScriptThatTrainsImageTokensIsRefused(t *testing.T) {
 	testtier.Full(t)
-	enterScripts(t, "1.20")
+	enterScripts(t, "latest")
 	if _, err := importScript(t, "python images.py --all-labels"); !strings.Contains(fmt.Sprint(err), "--ignore image_tokens") {
 		t.Errorf("want a refusal of image_tokens, got: %v", err)
 	}
@@ -382,7 +442,7 @@ func TestScriptThatTrainsImageTokensIsRefused(t *testing.T) {
 
 func TestScriptMustNotWriteRepliesOrCredentials(t *testing.T) {
 	testtier.Full(t)
-	enterScripts(t, "1.20")
+	enterScripts(t, "latest")
 	_, refusal := wantRefusals(t, "leaks.py")
 	for _, name := range []string{"HEADERS", "JUDGE"} {
 		if text := fmt.Sprint(refusal); !strings.Contains(text, name+" holds a credential") || strings.Contains(text, "planted") {

@@ -152,6 +152,14 @@ def guard_spawn(module: Any) -> None:
         wrap(module, name, lambda *_, **__: session.stop("subprocess", "the script starts its own ranks; use torchrun"))
 
 
+@after_import("multiprocessing.context")
+def guard_workers(module: Any) -> None:
+    """Workers must be forks. Those of Python 3.14's default, forkserver, would run the script again without the guards."""
+    default = module._default_context  # set_start_method would make the script's own call fail
+    if default._default_context.get_start_method() == "forkserver":
+        default._default_context = default.get_context("fork")
+
+
 @after_import("transformers.modeling_utils")
 def guard_models(module: Any) -> None:
     wrap(module.PreTrainedModel, "save_pretrained", refuse_saving)

@@ -243,6 +243,16 @@ def patch_dropout(module: Any) -> None:
     wrap(module, "disable_dropout_in_model", disable)
 
 
+@after_import("trl.trainer.utils")
+def patch_adapter_check(module: Any) -> None:
+    """DPO and GRPO read an adapter's values to choose their reference. An adapter adds 0 unless it was loaded."""
+
+    def is_zero(_: Any, model: Any, adapter_name: str = "default") -> bool:
+        return adapter_name not in vars(model).get("gofsdp_adapters", {})
+
+    wrap(module, "is_adapter_zero_initialized", is_zero)
+
+
 @after_import("huggingface_hub._snapshot_download")
 def patch_downloads(module: Any) -> None:
     def download(original: Any, *args: Any, **options: Any) -> Any:

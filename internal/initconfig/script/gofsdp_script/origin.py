@@ -23,7 +23,9 @@ def file_of(module: str) -> str:
 
 def is_known(module: str) -> bool:
     package = module.partition(".")[0]
-    return package in KNOWN or is_unsloth(module) or package in sys.stdlib_module_names and is_installed(module)
+    if package == "kernels" or package in sys.stdlib_module_names:  # a project may have its own module of that name
+        return is_installed(module)
+    return package in KNOWN or is_unsloth(module)
 
 
 def is_installed(module: str) -> bool:
