@@ -49,17 +49,8 @@ func (o *object) decode(path string, n *yaml.Node, v reflect.Value) {
 	}
 }
 
-// laterFields are the fields that KubeRay added between 1.4.0, whose types this package
-// uses, and 1.8.0. Their values are not decoded.
-var laterFields = map[reflect.Type][]string{
-	reflect.TypeFor[rayv1.RayJobSpec]():               {"deletionStrategy", "preRunningDeadlineSeconds"},
-	reflect.TypeFor[rayv1.RayClusterSpec]():           {"authOptions", "historyServerOptions", "idleSuspend", "idleTerminationOptions", "networkPolicy", "tlsOptions", "upgradeStrategy"},
-	reflect.TypeFor[rayv1.HeadGroupSpec]():            {"ingressOptions", "labels", "resources"},
-	reflect.TypeFor[rayv1.WorkerGroupSpec]():          {"labelRefs", "labels", "priority", "resources"},
-	reflect.TypeFor[rayv1.ScaleStrategy]():            {"scaleGate"},
-	reflect.TypeFor[rayv1.AutoscalerOptions]():        {"args", "command"},
-	reflect.TypeFor[rayv1.GcsFaultToleranceOptions](): {"activePassiveHeadOptions", "backend", "storage"},
-}
+// removedFields are the fields that KubeRay 1.4.0 has, and the types of 1.8.0 lack. Their values are not decoded.
+var removedFields = map[reflect.Type][]string{reflect.TypeFor[rayv1.RayJobSpec](): {"deletionPolicy"}}
 
 func (o *object) decodeStruct(path string, n *yaml.Node, v reflect.Value) {
 	fields := map[string]reflect.Value{}
@@ -68,11 +59,11 @@ func (o *object) decodeStruct(path string, n *yaml.Node, v reflect.Value) {
 		at := strings.TrimPrefix(path+"."+key, ".")
 		o.lines[at] = e.line
 		switch field, known := fields[key]; {
-		case at == "status" || slices.Contains(laterFields[v.Type()], key):
+		case at == "status" || slices.Contains(removedFields[v.Type()], key):
 		case known:
 			o.decode(at, e.value, field)
 		default:
-			o.unknownField(at, key, slices.Concat(slices.Sorted(maps.Keys(fields)), laterFields[v.Type()]))
+			o.unknownField(at, key, slices.Concat(slices.Sorted(maps.Keys(fields)), removedFields[v.Type()]))
 		}
 	}
 }

@@ -56,30 +56,29 @@ func (o Options) backoffLimit(w Workload) int32 {
 	return valueOr(o.BackoffLimit, defaultBackoffLimit)
 }
 
-// applyLifetime returns a copy of job with the lifetime's settings, and the fields of its
-// spec that KubeRay 1.4.0's types lack.
-func applyLifetime(job *rayv1.RayJob, w Workload, o Options) (*rayv1.RayJob, map[string]any) {
-	job, later := job.DeepCopy(), map[string]any{}
+// applyLifetime returns a copy of job with the lifetime's settings.
+func applyLifetime(job *rayv1.RayJob, w Workload, o Options) *rayv1.RayJob {
+	job = job.DeepCopy()
 	if o.ReleaseWorkers {
-		later["preRunningDeadlineSeconds"] = startTimeoutSeconds
+		job.Spec.PreRunningDeadlineSeconds = new(int32(startTimeoutSeconds))
 	}
-	rule := func(policy, field, status string, ttl int) any {
-		return map[string]any{"policy": policy, "condition": map[string]any{field: status, "ttlSeconds": ttl}}
-	}
+	succeeded := rayv1.DeletionCondition{JobStatus: new(rayv1.JobStatusSucceeded)}
 	// The deployment's status also covers a job that never started or ran out of time.
-	rules := []any{rule("DeleteWorkers", "jobStatus", "SUCCEEDED", 0), rule("DeleteWorkers", "jobDeploymentStatus", "Failed", 0)}
+	failed := rayv1.DeletionCondition{JobDeploymentStatus: new(rayv1.JobDeploymentStatusFailed)}
+	rules := []rayv1.DeletionRule{{Policy: rayv1.DeleteWorkers, Condition: succeeded}, {Policy: rayv1.DeleteWorkers, Condition: failed}}
 	switch o.lifetime(w) {
 	case deleteCluster:
 		job.Spec.ShutdownAfterJobFinishes, job.Spec.TTLSecondsAfterFinished = true, shutdownDelaySeconds
 	case deleteClusterIfSuccess:
-		rules = append(rules, rule("DeleteCluster", "jobStatus", "SUCCEEDED", shutdownDelaySeconds))
+		succeeded.TTLSeconds = shutdownDelaySeconds
+		rules = append(rules, rayv1.DeletionRule{Policy: rayv1.DeleteCluster, Condition: succeeded})
 		head := &job.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec.Containers[0]
 		head.Env = append(slices.Clip(head.Env), corev1.EnvVar{Name: provenance.HeadKeptVariable, Value: "1"})
 		fallthrough
 	case deleteWorkers:
-		later["deletionStrategy"] = map[string]any{"deletionRules": rules}
+		job.Spec.DeletionStrategy = &rayv1.DeletionStrategy{DeletionRules: rules}
 	}
-	return job, later
+	return job
 }
 
 func (o Options) validateLifetime(p *problems) {

@@ -15,9 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 )
 
-// sidecarMode was added in KubeRay 1.5.
-const sidecarMode rayv1.JobSubmissionMode = "SidecarMode"
-
 const secretFix = "store it in a Secret and refer to it with valueFrom.secretKeyRef in the pods' env"
 
 func (o *object) checkMetadata() {
@@ -100,7 +97,7 @@ func (o *object) checkSubmissionMode() {
 		if o.meta.Labels[queueLabel] != "" {
 			o.fail(rule, at, "Kueue's preemption deletes the cluster and the submitted job, and in InteractiveMode nothing submits it again", "use HTTPMode with an entrypoint", "remove the queue label")
 		}
-	case sidecarMode:
+	case rayv1.SidecarMode:
 		o.warn(rule, at, "SidecarMode needs KubeRay 1.5; version 1.4 never submits the job", "use HTTPMode unless your operator is newer")
 		o.checkSidecar()
 	default:
@@ -135,7 +132,7 @@ func (o *object) checkEntrypoint() {
 		return // the operator does not use the entrypoint
 	}
 	// These modes paste the job into the submitter's bash command line.
-	pasted := mode == rayv1.K8sJobMode || mode == sidecarMode
+	pasted := mode == rayv1.K8sJobMode || mode == rayv1.SidecarMode
 	entrypoint := strings.TrimSpace(o.job.Entrypoint)
 	switch special, balanced := scanShell(entrypoint); {
 	case entrypoint == "":

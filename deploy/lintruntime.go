@@ -138,7 +138,7 @@ func (o *object) checkDashboard(mode rayv1.JobSubmissionMode) {
 	}
 	served, host := cmp.Or(head.params["dashboard-port"], strconv.Itoa(dashboardPort)), head.params["dashboard-host"]
 	severity, effect := SeverityError, "cannot submit the job"
-	if mode == rayv1.InteractiveMode || mode == sidecarMode {
+	if mode == rayv1.InteractiveMode || mode == rayv1.SidecarMode {
 		severity, effect = SeverityWarning, "never sees the job end"
 	}
 	switch exposed := fmt.Sprint(ports[i].ContainerPort); {

@@ -15,8 +15,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
 )
@@ -113,7 +111,7 @@ func newRayJob(w Workload, o Options) (*rayv1.RayJob, error) {
 		// its submitter pod loses the log stream.
 		job.Spec.SubmissionMode = rayv1.HTTPMode
 		if o.Sidecar {
-			job.Spec.SubmissionMode = sidecarMode
+			job.Spec.SubmissionMode = rayv1.SidecarMode
 		}
 		job.Spec.Entrypoint = cmp.Or(o.BinaryPath, "./gofsdp") + " launch env:" + configVariable
 		job.Spec.RuntimeEnvYAML = string(env)
@@ -141,7 +139,7 @@ func newRayJob(w Workload, o Options) (*rayv1.RayJob, error) {
 
 // encodeObjects returns the manifest's documents.
 func encodeObjects(job *rayv1.RayJob, w Workload, o Options) ([]byte, error) {
-	job, later := applyLifetime(job, w, o)
+	job = applyLifetime(job, w, o)
 	var others []any
 	if o.needsProxy() {
 		if err := addProxy(job, o); err != nil {
@@ -152,16 +150,11 @@ func encodeObjects(job *rayv1.RayJob, w Workload, o Options) ([]byte, error) {
 	if o.NetworkPolicy {
 		others = append(others, networkPolicy(o))
 	}
-	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(job)
-	if err == nil && o.operatorSendsToken() { // KubeRay 1.4.0's types lack the field
-		err = unstructured.SetNestedField(fields, "token", "spec", "rayClusterSpec", "authOptions", "mode")
+	if o.operatorSendsToken() {
+		job.Spec.RayClusterSpec.AuthOptions = &rayv1.AuthOptions{Mode: rayv1.AuthModeToken}
 	}
-	if err != nil {
-		return nil, err
-	}
-	maps.Copy(fields["spec"].(map[string]any), later)
 	var documents [][]byte
-	for _, object := range append([]any{fields}, others...) {
+	for _, object := range append([]any{job}, others...) {
 		text, err := encodeYAML(object)
 		if err != nil {
 			return nil, err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
+	"go.yaml.in/yaml/v3"
 	"pgregory.net/rapid"
 	kubeyaml "sigs.k8s.io/yaml"
 )
@@ -33,11 +34,37 @@ func mustRender(t rapid.TB, w Workload, o Options) (Manifest, rayv1.RayJob) {
 		t.Fatal(err)
 	}
 	var job rayv1.RayJob
-	const authOptions = "    authOptions:\n      mode: token\n" // KubeRay 1.4.0's types lack it
-	if err := kubeyaml.UnmarshalStrict([]byte(strings.Replace(string(m.YAML), authOptions, "", 1)), &job); err != nil {
+	if err := kubeyaml.UnmarshalStrict(m.YAML, &job); err != nil {
 		t.Fatalf("%v\n%s", err, m.YAML)
 	}
+	if !o.TokenAuth && !o.Sidecar && !o.ReleaseWorkers {
+		checkFitsOldestKubeRay(t, m.YAML)
+	}
 	return m, job
+}
+
+// checkFitsOldestKubeRay fails if a RayJob has a field that the CRD of KubeRay 1.4.0 lacks. The types are those of a later release.
+func checkFitsOldestKubeRay(t rapid.TB, manifest []byte) {
+	t.Helper()
+	check := func(n *yaml.Node, known string) {
+		for key := range entries(n) {
+			if !slices.Contains(strings.Fields(known), key) {
+				t.Errorf("KubeRay 1.4.0 has no field %s:\n%s", key, manifest)
+			}
+		}
+	}
+	objects, _ := parseObjects(manifest)
+	spec := lookup(objects[0].node, "spec")
+	check(spec, `activeDeadlineSeconds backoffLimit clusterSelector deletionPolicy entrypoint entrypointNumCpus entrypointNumGpus
+		entrypointResources jobId managedBy metadata rayClusterSpec runtimeEnvYAML shutdownAfterJobFinishes submissionMode submitterConfig
+		submitterPodTemplate suspend ttlSecondsAfterFinished`)
+	cluster := lookup(spec, "rayClusterSpec")
+	check(cluster, `autoscalerOptions enableInTreeAutoscaling gcsFaultToleranceOptions headGroupSpec headServiceAnnotations managedBy
+		rayVersion suspend workerGroupSpecs`)
+	check(lookup(cluster, "headGroupSpec"), "enableIngress headService rayStartParams serviceType template")
+	for _, group := range lookup(cluster, "workerGroupSpecs").Content {
+		check(group, "groupName idleTimeoutSeconds maxReplicas minReplicas numOfHosts rayStartParams replicas scaleStrategy suspend template")
+	}
 }
 
 func TestRenderDefaultsFollowPublishedExample(t *testing.T) {

@@ -22,6 +22,8 @@ import (
 const (
 	authModeVariable = "RAY_AUTH_MODE"
 	tokenVariable    = "RAY_AUTH_TOKEN"
+	// openMetricsVariable exempts Ray's metrics, and nothing else, from the token.
+	openMetricsVariable = "RAY_AUTH_SKIP_METRICS"
 	// jobDigestVariable identifies the one job that the proxy lets the operator submit.
 	jobDigestVariable = "GOFSDP_JOB_DIGEST"
 
@@ -60,7 +62,8 @@ func (o Options) validateToken(p *problems) {
 	}
 	for _, entry := range o.Env {
 		name, _, _ := strings.Cut(entry, "=")
-		if strings.HasPrefix(name, "RAY_AUTH_") && entry != authModeVariable+"=token" && !o.NoTokenAuth {
+		keepsToken := entry == authModeVariable+"=token" || name == openMetricsVariable
+		if strings.HasPrefix(name, "RAY_AUTH_") && !keepsToken && !o.NoTokenAuth {
 			p.add("--env", "%s would replace the job's token authentication; if you mean that, pass --no-token-auth", name)
 		}
 	}

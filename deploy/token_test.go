@@ -29,6 +29,7 @@ func TestRenderRequiresToken(t *testing.T) {
 	}{
 		{Options{}, "token", true, false},
 		{Options{Package: testPackage}, "token", true, false},
+		{Options{Env: []string{"RAY_AUTH_SKIP_METRICS=1"}}, "token", true, false},
 		{Options{TokenAuth: true}, "token", false, true},
 		{Options{Package: testPackage, Sidecar: true}, "token", false, true},
 		{Options{NoTokenAuth: true}, "disabled", false, false},

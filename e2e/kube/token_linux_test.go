@@ -13,6 +13,7 @@ import (
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/version"
 
 	"github.com/gofsdp/gofsdp/deploy"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -33,22 +34,22 @@ func (s *suite) token(t *testing.T) {
 		} else if proxy {
 			expect(t, s.start(t, "gofsdp deploy run run.yaml --ray-cluster "+status.RayClusterName+oneRank).wait(t, exit.Usage), `lacks the token`)
 		}
-		s.expectClosed(t, status)
+		s.expectClosed(t, status, false)
 		s.run(t, "gofsdp deploy delete closed")
 		s.awaitNoPods(t, "closed")
 		waitFor(t, "the Secret to be deleted", func() bool { return !strings.Contains(s.run(t, "kubectl -n ray-train get secrets"), "closed") })
 	})
 	t.Run("Manifest", func(t *testing.T) {
 		zip := s.serve(t, http.FileServer(http.Dir(s.laptop.Path("/root/www")))) + "/job.zip"
-		s.apply(t, "applied", "--package "+zip+oneRank+` --set "run.note=$AWKWARD <é>"`)
-		s.expectClosed(t, s.awaitEnd(t, "applied", rayv1.JobStatusSucceeded))
+		s.apply(t, "applied", "--package "+zip+oneRank+` --env RAY_AUTH_SKIP_METRICS=1 --set "run.note=$AWKWARD <é>"`)
+		s.expectClosed(t, s.awaitEnd(t, "applied", rayv1.JobStatusSucceeded), true)
 		s.run(t, "gofsdp deploy fetch applied -o ~/runs; test -s ~/runs/applied-*/model/model.safetensors; kubectl delete --ignore-not-found -f ~/job.yaml")
 		s.awaitNoPods(t, "applied")
 	})
 }
 
 // expectClosed calls every port of the cluster's pods from another node, with and without the token.
-func (s *suite) expectClosed(t *testing.T, status rayv1.RayJobStatus) {
+func (s *suite) expectClosed(t *testing.T, status rayv1.RayJobStatus, openMetrics bool) {
 	head := s.pods(t, "head")[0]
 	client := &http.Client{Transport: &http.Transport{DialContext: s.api.network.DialContext}}
 	_, operatorPort, _ := strings.Cut(status.DashboardURL, ":")
@@ -86,15 +87,19 @@ func (s *suite) expectClosed(t *testing.T, status rayv1.RayJobStatus) {
 	check(t, err)
 	writeFile(t, other.Path("/root/ports.py"), string(script))
 	command := "python3 /root/ports.py " + strings.Join(addresses, " ")
-	if open := shell(t, other, command); open != "" {
-		t.Errorf("without the token, these answer:\n%s", open)
+	rayVersion := version.MustParseGeneric(shell(t, other, "python3 -c 'import ray; print(ray.__version__)'"))
+	openMetrics = openMetrics || rayVersion.LessThan(version.MajorMinor(2, 61))
+	open := shell(t, other, command)
+	metrics := regexp.MustCompile(`(?m)^metrics .*\n?`)
+	if metrics.MatchString(open) != openMetrics || metrics.ReplaceAllString(open, "") != "" {
+		t.Errorf("without the token, these answer on Ray %v (want metrics: %t):\n%s", rayVersion, openMetrics, open)
 	}
 	var secret corev1.Secret
 	source := deploy.TokenSource(head.Spec)
 	check(t, s.api.call("GET", coreAPI+"/secrets/"+source.Name, nil, &secret))
 	answers := shell(t, other, "TOKEN='"+string(secret.Data[source.Key])+"' "+command)
 	t.Logf("of %d ports (%s), these answer with the token:\n%s", len(addresses), addresses, answers)
-	expect(t, answers, `gcs `, `raylet `, `client `, `dashboard `, `agent `, `runtime-env `)
+	expect(t, answers, `gcs `, `raylet `, `client `, `dashboard `, `agent `, `runtime-env `, `metrics `)
 }
 
 // listeningPorts returns the TCP ports on which a pod's processes listen.

@@ -37,11 +37,11 @@ def answering(address: str) -> list[str]:
             connection.request(verb, path, headers=HEADERS)
             response = connection.getresponse()
             is_metrics = "version=0.0.4" in response.getheader("Content-Type", "")  # Prometheus answers on any path
-            if response.status == 200 and not is_metrics:
-                names.append(name)
+            if response.status == 200:
+                names.append("metrics" if is_metrics else name)
         except (OSError, http.client.HTTPException):
             pass
-    return [f"{name} {address}" for name in names]
+    return [f"{name} {address}" for name in dict.fromkeys(names)]
 
 
 with ThreadPoolExecutor(8) as pool:

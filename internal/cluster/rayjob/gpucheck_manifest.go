@@ -83,8 +83,9 @@ func renderGPUCheck(r GPUCheckRequest, gpus int) (*manifest, error) {
 	if err != nil {
 		return nil, err
 	}
+	cluster := m.rayJob.Object["spec"].(map[string]any)["rayClusterSpec"]
 	m.rayJob.Object["spec"] = map[string]any{
-		"submissionMode": rayv1.HTTPMode, "entrypoint": "sleep infinity", "rayClusterSpec": m.job.later.RayClusterSpec,
+		"submissionMode": rayv1.HTTPMode, "entrypoint": "sleep infinity", "rayClusterSpec": cluster,
 		"activeDeadlineSeconds": int64(gpuCheckLease.Seconds()), "shutdownAfterJobFinishes": true,
 	}
 	if r.Render.Queue != "" {

@@ -560,9 +560,9 @@ func TestStartDeadlineWaitsForCapacity(t *testing.T) {
 		if j := u.jobs[jobName]; j != nil {
 			mergePatch(j, object{"status": object{"startTime": epoch.Add(-startTimeout / 2)}})
 		}
-		return u.jobs[jobName] != nil && seconds(u.job().later.PreRunningDeadlineSeconds) > startTimeout
+		return u.jobs[jobName] != nil && u.job().startLimit() > startTimeout
 	})
-	if got := seconds(u.job().later.PreRunningDeadlineSeconds); got <= startTimeout || got > 2*startTimeout {
+	if got := u.job().startLimit(); got <= startTimeout || got > 2*startTimeout {
 		t.Errorf("the deadline is %v", got)
 	}
 }

@@ -6,7 +6,6 @@ package rayjob
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -51,22 +50,7 @@ const (
 )
 
 // job is a RayJob that deploy render wrote.
-type job struct {
-	rayv1.RayJob
-	later laterSpec
-}
-
-// laterSpec has the parts of a RayJob's spec that KubeRay 1.4.0's types lack.
-type laterSpec struct {
-	DeletionStrategy          any
-	PreRunningDeadlineSeconds int32
-	RayClusterSpec            map[string]any
-}
-
-func (j *job) UnmarshalJSON(text []byte) error {
-	later := struct{ Spec *laterSpec }{&j.later}
-	return cmp.Or(json.Unmarshal(text, &j.RayJob), json.Unmarshal(text, &later))
-}
+type job struct{ rayv1.RayJob }
 
 func (j *job) asOwner() metav1.OwnerReference {
 	return metav1.OwnerReference{APIVersion: rayv1.GroupVersion.String(), Kind: "RayJob", Name: j.Name, UID: j.UID}
@@ -264,9 +248,9 @@ func (j *job) verdict() error {
 	}
 	code := exit.Lost
 	switch reported, ok := thirdparty.RayExitCode(s.Message); {
-	case s.Reason == rayv1.DeadlineExceeded, s.Reason == "PreRunningDeadlineExceeded":
+	case s.Reason == rayv1.DeadlineExceeded, s.Reason == rayv1.PreRunningDeadlineExceeded:
 		code = exit.Hung
-	case s.Reason == "ValidationFailed":
+	case s.Reason == rayv1.ValidationFailed:
 		code = exit.Usage
 	case ok:
 		code = reported

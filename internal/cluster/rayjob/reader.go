@@ -36,8 +36,12 @@ func (s *session) startReader(ctx context.Context, m *manifest) (reader, error) 
 	if err := r.removePrevious(ctx); err != nil {
 		return r, err
 	}
-	cluster, limit := runtime.DeepCopyJSON(m.job.later.RayClusterSpec), int64(readerLifetime.Seconds())
+	cluster, err := runtime.DefaultUnstructuredConverter.ToUnstructured(m.job.Spec.RayClusterSpec)
+	if err != nil {
+		return r, err
+	}
 	delete(cluster, "workerGroupSpecs")
+	limit := int64(readerLifetime.Seconds())
 	object := &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": rayv1.GroupVersion.String(), "kind": "RayJob",
 		"spec": map[string]any{

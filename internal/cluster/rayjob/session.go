@@ -148,7 +148,7 @@ func (s *session) permissionFix() string {
 	return fmt.Sprintf("check that the namespace %s exists, and ask its administrator for the role that gofsdp deploy rbac prints", s.kube.Namespace)
 }
 
-// cluster is a RayCluster, with the fields of later KubeRay versions that a client needs.
+// cluster is a RayCluster, with the fields that a client needs.
 type cluster struct {
 	metav1.ObjectMeta `json:"metadata"`
 	Spec              struct {

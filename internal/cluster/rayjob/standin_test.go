@@ -325,7 +325,7 @@ func (c *standIn) lacksToken(j *job) bool {
 func (c *standIn) createJob(w http.ResponseWriter, in object, dryRun bool) {
 	j := convert[*job](in)
 	switch {
-	case c.oldOperator && (j.releasesWorkers() || j.hasStartDeadline() || j.later.RayClusterSpec["authOptions"] != nil):
+	case c.oldOperator && (j.releasesWorkers() || j.hasStartDeadline() || j.Spec.RayClusterSpec != nil && j.Spec.RayClusterSpec.AuthOptions != nil):
 		reject(w, http.StatusBadRequest, "strict decoding error: unknown field")
 	case c.jobs[j.Name] != nil:
 		reject(w, http.StatusConflict, j.Name+" already exists")
@@ -427,7 +427,7 @@ func (c *standIn) applyDeletion(j *job, cluster *fakeCluster, ttlExpired bool) {
 			TTLSeconds          int
 		}
 	}
-	for _, r := range convert[struct{ DeletionRules []rule }](j.later.DeletionStrategy).DeletionRules {
+	for _, r := range convert[struct{ DeletionRules []rule }](j.Spec.DeletionStrategy).DeletionRules {
 		matches := r.Condition.JobStatus != "" && r.Condition.JobStatus == j.Status.JobStatus ||
 			r.Condition.JobDeploymentStatus == j.Status.JobDeploymentStatus
 		if due := matches && (r.Condition.TTLSeconds == 0 || ttlExpired); due && r.Policy == "DeleteWorkers" {
@@ -576,7 +576,7 @@ func (c *standIn) launch(cluster *fakeCluster, id string) {
 			c.write(dir, "run.json", run)
 			if !unstored {
 				exit(0, "done")
-			} else if strings.Contains(fmt.Sprint(j.later.RayClusterSpec), provenance.HeadKeptVariable) {
+			} else if strings.Contains(fmt.Sprint(convert[object](j.Spec.RayClusterSpec)), provenance.HeadKeptVariable) {
 				exit(1, "the results were not uploaded")
 			} else {
 				rayJob.log += text.HeldPrefix + "the model exists only here\n"

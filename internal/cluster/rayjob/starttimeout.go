@@ -20,14 +20,17 @@ const (
 	holdCheckInterval = 30 * time.Second
 )
 
-func (j *job) hasStartDeadline() bool { return j.later.PreRunningDeadlineSeconds > 0 }
+// startLimit returns how long KubeRay lets the job take to start, or 0 without a limit.
+func (j *job) startLimit() time.Duration { return seconds(count(j.Spec.PreRunningDeadlineSeconds)) }
+
+func (j *job) hasStartDeadline() bool { return j.startLimit() > 0 }
 
 func (j *job) startDeadline() string {
 	start := j.CreationTimestamp.Time
 	if j.Status.StartTime != nil {
 		start = j.Status.StartTime.Time
 	}
-	return start.Add(seconds(j.later.PreRunningDeadlineSeconds)).Format(time.TimeOnly)
+	return start.Add(j.startLimit()).Format(time.TimeOnly)
 }
 
 // starting reports whether KubeRay has created a cluster on which no job runs yet.
@@ -39,7 +42,7 @@ func (j *job) starting() bool {
 // extendStartDeadline gives a job that has not started startTimeout from now. Unless force is
 // set, it does so only while no worker holds a node: waiting for capacity costs nothing.
 func (s *session) extendStartDeadline(ctx context.Context, force bool) {
-	j, limit := s.job, seconds(s.job.later.PreRunningDeadlineSeconds)
+	j, limit := s.job, s.job.startLimit()
 	set := func(limit time.Duration) {
 		_ = s.patch(ctx, nil, map[string]any{"preRunningDeadlineSeconds": int32(limit.Seconds())}) // the next poll tries again
 	}

@@ -117,8 +117,8 @@ func TestExtendedStartDeadlineEndsWithTheStart(t *testing.T) {
 			u.patchJob(object{"status": object{"jobDeploymentStatus": step.status}})
 			err := s.refresh(ctx)
 			s.extendStartDeadline(ctx, false)
-			if err != nil || seconds(s.job.later.PreRunningDeadlineSeconds) != step.want {
-				t.Errorf("%s: the deadline is %d s (%v), want %v", step.status, s.job.later.PreRunningDeadlineSeconds, err, step.want)
+			if err != nil || s.job.startLimit() != step.want {
+				t.Errorf("%s: the deadline is %v (%v), want %v", step.status, s.job.startLimit(), err, step.want)
 			}
 		}
 		return nil

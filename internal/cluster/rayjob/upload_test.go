@@ -54,8 +54,8 @@ func TestInterruptedUploadContinues(t *testing.T) {
 			}
 			mergePatch(u.jobs[jobName], object{"status": object{"startTime": epoch.Add(-time.Duration(sent) * 10 * time.Minute)}})
 		} else if strings.HasSuffix(r.URL.Path, "/stop") && sent == 17 && len(u.launched) == 0 &&
-			seconds(u.job().later.PreRunningDeadlineSeconds) < 170*time.Minute {
-			t.Errorf("the start deadline is %d s", u.job().later.PreRunningDeadlineSeconds)
+			u.job().startLimit() < 170*time.Minute {
+			t.Errorf("the start deadline is %v", u.job().startLimit())
 		}
 		serve(w, r)
 	}

@@ -22,7 +22,7 @@ import (
 const releaseTimeout = time.Minute
 
 // releasesWorkers reports whether KubeRay deletes the workers when the job ends, and keeps the head.
-func (j *job) releasesWorkers() bool { return j.later.DeletionStrategy != nil }
+func (j *job) releasesWorkers() bool { return j.Spec.DeletionStrategy != nil }
 
 // withWorkerRelease returns the manifest with --release-workers if the cluster's CRD has its
 // fields, which KubeRay 1.6 added, and otherwise m with a warning about what stays running.
