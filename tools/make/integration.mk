@@ -90,7 +90,7 @@ test-s3: need-go need-cc .cache/s3/ready ## Test s3:// storage against SeaweedFS
 	micromamba create -q -y -p $(CURDIR)/$(@D) -c conda-forge --override-channels seaweedfs=4.18
 	@touch $@
 
-CURRENT_OLLAMA := 0.40.4
+CURRENT_OLLAMA := 0.40.26
 SERVING_NEEDS := $(patsubst %,.venv/%/ready,model trl serving) $(CONVERTER)/llama.cpp \
 	$(patsubst %,.cache/%/ready,smollm2 ollama $(if $(FULL),llama-server ollama-$(CURRENT_OLLAMA)))
 
