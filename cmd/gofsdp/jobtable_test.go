@@ -168,7 +168,8 @@ var jobTable = pairwise.Table{
 	drawn("train.recompute", "- selective block"),
 	drawn("train.head_rows", "- 16"),
 	drawn("train.loss_mean", "- examples", when(jobChoice.supervised), with("data.share_prefixes", "")),
-	drawn("train.lr", "2e-3"),
+	// At the higher rate, DPO's chosen answers can collapse, and the run then rightly fails.
+	drawn("train.lr", "2e-3 5e-4", func(j jobChoice, value string) bool { return (value == "5e-4") == j.dpo() }),
 	drawn("train.seed", "- 7"),
 	drawn("train.optimizer.stochastic_rounding", "- true", with("train.precision", "bf16")),
 	drawn("train.eval_every", "- 1"),
