@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
@@ -102,19 +103,19 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 
 // templateDigest identifies the templates that render the rows, and is empty without any.
 func (b *builder) templateDigest(rows rowdecode.Template) string {
-	sources := fmt.Appendf(nil, "%q %q %q", rows.Text, rows.Prompt, rows.Completion)
+	sources := unicode15.Appendf(nil, "%q %q %q", rows.Text, rows.Prompt, rows.Completion)
 	if rows.Chosen != "" {
-		sources = fmt.Appendf(sources, " %q %q", rows.Chosen, rows.Rejected)
+		sources = unicode15.Appendf(sources, " %q %q", rows.Chosen, rows.Rejected)
 	}
 	if rows.Each != "" {
-		sources = fmt.Appendf(sources, " each %q", rows.Each)
+		sources = unicode15.Appendf(sources, " each %q", rows.Each)
 	}
 	templated := rows.IsSet()
 	for _, s := range b.corpus.sources {
 		if t := s.decoder.settings.Template; t.IsSet() {
-			templated, sources = true, fmt.Appendf(sources, " %q", []string{t.Text, t.Prompt, t.Completion, t.Chosen, t.Rejected})
+			templated, sources = true, unicode15.Appendf(sources, " %q", []string{t.Text, t.Prompt, t.Completion, t.Chosen, t.Rejected})
 			if t.Each != "" {
-				sources = fmt.Appendf(sources, " each %q", t.Each)
+				sources = unicode15.Appendf(sources, " each %q", t.Each)
 			}
 		}
 	}

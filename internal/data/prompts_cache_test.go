@@ -1,7 +1,6 @@
 package data
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -245,8 +244,8 @@ func TestOutlinedPromptsEqualRenderedOnes(t *testing.T) {
 }
 
 func TestPromptIdentityIsThatOfEarlierReleases(t *testing.T) {
-	p := Prompt{Question: Question{PromptIDs: []int32{0, 17, 1 << 30}, Answer: "é\"\n\x00", Row: `{"a": [1, " b"]}`}}
-	if got, want := string(p.appendIdentity(nil)), fmt.Sprintf("%v %q %s\n", p.PromptIDs, p.Answer, `{"a":[1," b"]}`); got != want {
+	p := Prompt{Question: Question{PromptIDs: []int32{0, 17, 1 << 30}, Answer: "é\"\n\x00\U0001FAE9", Row: `{"a": [1, " b"]}`}}
+	if got, want := string(p.appendIdentity(nil)), `[0 17 1073741824] "é\"\n\x00\U0001fae9" {"a":[1," b"]}`+"\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/promptfile"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
@@ -275,7 +276,7 @@ func (p *Prompt) appendIdentity(b []byte) []byte {
 		}
 		b = strconv.AppendInt(b, int64(id), 10)
 	}
-	b = strconv.AppendQuote(append(b, "] "...), p.Answer)
+	b = unicode15.Appendf(b, "] %q", p.Answer)
 	b = append(append(b, ' '), gjson.Get(p.Row, "@ugly").Raw...)
 	return append(b, '\n')
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
@@ -47,7 +48,7 @@ type replySummary struct {
 func (c *corpus) summarizeReplies(d *document, held bool) {
 	s := &c.replies
 	if len(d.Chat.Variables) > 0 {
-		s.variables = sha256.Sum256(fmt.Appendf(nil, "%x %d %q", s.variables, c.stats.Documents, d.Chat.Variables))
+		s.variables = sha256.Sum256(unicode15.Appendf(nil, "%x %d %q", s.variables, c.stats.Documents, d.Chat.Variables))
 	}
 	template, err := c.ChatTemplate() // newBuilder reports the error
 	if err != nil || held || !template.SwitchesThinking() {

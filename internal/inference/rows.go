@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash"
 
+	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/decode"
@@ -87,7 +88,7 @@ func (s *rowSummary) add(r inputRow) {
 	if r.ok() {
 		s.lengths[len(r.PromptIDs)]++
 	}
-	fmt.Fprintf(s.digest, "%q %q\n", r.Question.Prompt, r.Row)
+	s.digest.Write(unicode15.Appendf(nil, "%q %q\n", r.Question.Prompt, r.Row))
 	for _, image := range r.Images {
 		s.digest.Write(image.Hash[:])
 	}

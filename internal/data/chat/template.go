@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 	"github.com/gofsdp/gofsdp/internal/data/jinja"
 )
 
@@ -60,7 +61,7 @@ func (t *Template) Corrected() bool { return t.compiled.Corrected() }
 
 // Digest changes whenever the template may render differently.
 func (t *Template) Digest() [32]byte {
-	return sha256.Sum256(fmt.Appendf(nil, "%q %q", t.source, t.special))
+	return sha256.Sum256(unicode15.Appendf(nil, "%q %q", t.source, t.special))
 }
 
 // Render returns the text that transformers' apply_chat_template returns, once contentRules have

@@ -3,7 +3,6 @@ package jinja
 import (
 	"slices"
 	"strings"
-	"unicode"
 )
 
 // The kinds of builtins.
@@ -145,7 +144,7 @@ func builtinTable() map[string]table {
 			"center(width, fillchar=' ', /)": justifier("^"),
 			"format(*args, **kwargs)":        formatMethod,
 			"isalnum()":                      allChars(isAlphanumeric),
-			"isalpha()":                      allChars(unicode.IsLetter),
+			"isalpha()":                      allChars(isLetter),
 			"isdigit()":                      allChars(isDigit),
 			"islower()":                      hasCase(isLower),
 			"isspace()":                      allChars(isSpace),

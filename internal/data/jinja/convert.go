@@ -7,6 +7,7 @@ import (
 	"unicode"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 )
 
 // The strings that Python's int and float take.
@@ -20,7 +21,7 @@ var (
 func (r *rendering) numeral(s string) string {
 	r.step(10 + 2*len(s))
 	return strings.Map(func(c rune) rune {
-		if c <= unicode.MaxASCII || !unicode.IsDigit(c) {
+		if c <= unicode.MaxASCII || !unicode.IsDigit(c) || unicode15.IsNewer(c) {
 			return c
 		}
 		first := c // digits come in runs of ten that start at zero

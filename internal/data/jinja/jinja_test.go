@@ -44,6 +44,15 @@ const exampleRow = `{"a": "x_y", "s": "to the top", "t": "it's card_fee", "n": 3
 	`"id": 123456789012345678901234567890, "list": ["it's", "b"], "votes": [{"by": "p", "n": 2}, {"by": "q", "n": 1}],` +
 	`"o": {"z": 20.0, "a": [1e-5, "<\u2028\n", true, {}]}}`
 
+// A row must render as it did with Unicode 15, or it would move to another split.
+func TestCharactersNewerThanUnicode15(t *testing.T) {
+	const source = "{{ ['\U0001FAE9'] }} {{ 'ɤ' | upper }} {{ '\uA7CB' | lower }} {{ '\U00033460'.isalpha() }} {{ 'ʕ'.islower() }}"
+	const want = `['\U0001fae9']` + " ɤ \uA7CB False True"
+	if got, err := renderRow(source, rows.Row{}); got != want || err != nil {
+		t.Errorf("got %+q, %v; want %+q", got, err, want)
+	}
+}
+
 // examples holds templates and Jinja2's text for exampleRow.
 var examples = [][2]string{
 	{" {{ a | replace('_', ' ') }}\n", " x y\n"},

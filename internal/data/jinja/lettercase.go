@@ -7,20 +7,23 @@ import (
 
 	"golang.org/x/text/cases"
 	"golang.org/x/text/language"
+
+	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 )
 
 func isUpper(c rune) bool {
-	return unicode.IsUpper(c) || c > 0xff && unicode.Is(unicode.Other_Uppercase, c)
+	return (unicode.IsUpper(c) || c > 0xff && unicode.Is(unicode.Other_Uppercase, c)) && !unicode15.IsNewer(c)
 }
 
+// isLower includes ʕ, which was lowercase in Unicode 15.
 func isLower(c rune) bool {
-	return unicode.IsLower(c) || c > 0x7f && unicode.Is(unicode.Other_Lowercase, c)
+	return (unicode.IsLower(c) || c == 'ʕ' || c > 0x7f && unicode.Is(unicode.Other_Lowercase, c)) && !unicode15.IsNewer(c)
 }
 func isCased(c rune) bool { return isLower(c) || isUpper(c) || unicode.IsTitle(c) }
 
 // isCaseIgnorable is the Unicode property Case_Ignorable.
 func isCaseIgnorable(c rune) bool {
-	return unicode.In(c, unicode.Mn, unicode.Me, unicode.Cf, unicode.Lm, unicode.Sk) ||
+	return unicode.In(c, unicode.Mn, unicode.Me, unicode.Cf, unicode.Lm, unicode.Sk) && !unicode15.IsNewer(c) ||
 		strings.ContainsRune("'.:\u00b7\u0387\u055f\u05f4\u2018\u2019\u2024\u2027\ufe13\ufe52\ufe55\uff07\uff0e\uff1a", c)
 }
 
@@ -44,7 +47,10 @@ func (r *rendering) recase(s string, choose func(previous rune) int) string {
 				continue
 			}
 		}
-		out.WriteRune(unicode.To(to, c))
+		if mapped := unicode.To(to, c); !unicode15.IsNewer(c) && !unicode15.IsNewer(mapped) {
+			c = mapped
+		}
+		out.WriteRune(c)
 	}
 	return out.String()
 }

@@ -9,6 +9,8 @@ import (
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 )
 
 // str is Python's str.
@@ -220,7 +222,7 @@ func (p *printer) escapeOf(c rune) string {
 		return `\"\'\\\n\r\t\b\f`[2*i:][:2]
 	}
 	switch {
-	case p.json && c >= ' ' && !p.ascii, !p.json && unicode.IsPrint(c):
+	case p.json && c >= ' ' && !p.ascii, !p.json && unicode.IsPrint(c) && !unicode15.IsNewer(c):
 		return ""
 	case p.json && c > 0xffff:
 		high, low := utf16.EncodeRune(c)

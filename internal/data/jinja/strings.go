@@ -5,18 +5,23 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 )
 
 // isSpace is Python's str.isspace.
 func isSpace(c rune) bool { return unicode.IsSpace(c) || c >= 0x1c && c <= 0x1f }
 
-func isAlphanumeric(c rune) bool { return unicode.IsLetter(c) || unicode.IsNumber(c) }
+// Python's character classes depend on its version. Those here stay at Unicode 15, because a rendered row decides its split.
+func isLetter(c rune) bool { return unicode.IsLetter(c) && !unicode15.IsNewer(c) }
+
+func isAlphanumeric(c rune) bool { return isLetter(c) || unicode.IsNumber(c) && !unicode15.IsNewer(c) }
 
 func isDigit(c rune) bool {
 	if unicode.Is(unicode.No, c) { // Go's tables do not say which of these are digits
 		panic(unsupported("isdigit of %q", c))
 	}
-	return unicode.IsDigit(c)
+	return unicode.IsDigit(c) && !unicode15.IsNewer(c)
 }
 
 func (r *rendering) join(parts []string, separator string) string {

@@ -2,9 +2,9 @@ package task
 
 import (
 	"crypto/sha256"
-	"fmt"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
@@ -97,7 +97,7 @@ func (t *Task) summarize(o *Outcome, want, got []score.Answer) {
 		if x.freeText {
 			references[i] = x.Answer
 		}
-		fmt.Fprintf(digest, "%q", o.replies[i].text)
+		digest.Write(unicode15.Appendf(nil, "%q", o.replies[i].text))
 	}
 	o.details, o.digest = score.Summarize(want, got), digest.Sum(nil)
 	influence := map[string][]float64{}
