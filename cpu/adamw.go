@@ -17,5 +17,5 @@ func (k *kernels) adamW(o *device.AdamW) bool {
 		stochastic: flag(o.Stochastic), seed: C.uint64_t(o.Seed), index: C.int64_t(o.Index),
 	}
 	return single(o.Param) && single(o.Hyper) && computed(o.Grad) &&
-		run(k, C.gk_op_adamw, o.Grad.Type, &args)
+		k.run(C.gk_op_adamw, o.Grad.Type, &args)
 }

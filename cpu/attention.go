@@ -23,7 +23,7 @@ func (k *kernels) attention(o *device.Attention) (bool, error) {
 		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), heads: C.int64_t(o.Heads),
 		kv_heads: C.int64_t(o.KVHeads), head_size: C.int64_t(o.HeadSize), scale: C.float(o.Scale),
 	}
-	return computed(o.Q) && single(o.LSE) && run(k, C.gk_op_attention, o.Q.Type, &args), nil
+	return computed(o.Q) && single(o.LSE) && k.run(C.gk_op_attention, o.Q.Type, &args), nil
 }
 
 func (k *kernels) attentionBackward(o *device.AttentionBackward) (bool, error) {
@@ -36,7 +36,7 @@ func (k *kernels) attentionBackward(o *device.AttentionBackward) (bool, error) {
 		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), heads: C.int64_t(o.Heads),
 		kv_heads: C.int64_t(o.KVHeads), head_size: C.int64_t(o.HeadSize), scale: C.float(o.Scale),
 	}
-	return computed(o.Q) && single(o.LSE) && single(o.D) && run(k, C.gk_op_attention_backward, o.Q.Type, &args), nil
+	return computed(o.Q) && single(o.LSE) && single(o.D) && k.run(C.gk_op_attention_backward, o.Q.Type, &args), nil
 }
 
 func (k *kernels) attentionDecode(o *device.AttentionDecode) (bool, error) {
@@ -57,7 +57,7 @@ func (k *kernels) attentionDecode(o *device.AttentionDecode) (bool, error) {
 		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), cache_len: C.int64_t(o.CacheLen), heads: C.int64_t(o.Heads),
 		kv_heads: C.int64_t(o.KVHeads), head_size: C.int64_t(o.HeadSize), scale: C.float(o.Scale),
 	}
-	return computed(o.Q) && run(k, C.gk_op_attention_decode, o.Q.Type, &args), nil
+	return computed(o.Q) && k.run(C.gk_op_attention_decode, o.Q.Type, &args), nil
 }
 
 // checkPages returns an error unless every page that o reads or writes lies in the pool.

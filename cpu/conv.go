@@ -23,7 +23,7 @@ func (k *kernels) causalConv(o *device.CausalConv) (bool, error) {
 		x: o.X.Pointer(), weight: o.Weight.Pointer(), links: links, out: o.Out.Pointer(),
 		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), channels: C.int64_t(o.Channels),
 	}
-	return err == nil && computed(o.X) && run(k, C.gk_op_causal_conv, o.X.Type, &args), err
+	return err == nil && computed(o.X) && k.run(C.gk_op_causal_conv, o.X.Type, &args), err
 }
 
 func (k *kernels) causalConvBackward(o *device.CausalConvBackward) (bool, error) {
@@ -33,7 +33,7 @@ func (k *kernels) causalConvBackward(o *device.CausalConvBackward) (bool, error)
 		dx: o.DX.Pointer(), dweight: o.DWeight.Pointer(), dweight_type: ctype(o.DWeight.Type), accumulate: flag(o.Accumulate),
 		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), channels: C.int64_t(o.Channels),
 	}
-	return err == nil && computed(o.X) && run(k, C.gk_op_causal_conv_backward, o.X.Type, &args), err
+	return err == nil && computed(o.X) && k.run(C.gk_op_causal_conv_backward, o.X.Type, &args), err
 }
 
 func (k *kernels) causalConvDecode(o *device.CausalConvDecode) (bool, error) {
@@ -42,5 +42,5 @@ func (k *kernels) causalConvDecode(o *device.CausalConvDecode) (bool, error) {
 		x: o.X.Pointer(), weight: o.Weight.Pointer(), batch: batch, state: o.State.Pointer(), out: o.Out.Pointer(),
 		channels: C.int64_t(o.Channels),
 	}
-	return err == nil && computed(o.X) && run(k, C.gk_op_causal_conv_decode, o.X.Type, &args), err
+	return err == nil && computed(o.X) && k.run(C.gk_op_causal_conv_decode, o.X.Type, &args), err
 }

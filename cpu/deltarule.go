@@ -27,7 +27,7 @@ func (k *kernels) deltaRule(o *device.DeltaRule) (bool, error) {
 		links: links, out: o.Out.Pointer(), u: floatsAt(o.U),
 		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), depth: C.int64_t(o.Depth),
 	}
-	return err == nil && computed(o.QKV) && run(k, C.gk_op_delta_rule, o.QKV.Type, &args), err
+	return err == nil && computed(o.QKV) && k.run(C.gk_op_delta_rule, o.QKV.Type, &args), err
 }
 
 func (k *kernels) deltaRuleBackward(o *device.DeltaRuleBackward) (bool, error) {
@@ -39,7 +39,7 @@ func (k *kernels) deltaRuleBackward(o *device.DeltaRuleBackward) (bool, error) {
 		seqs: C.int64_t(o.Seqs), seq_len: C.int64_t(o.SeqLen), depth: C.int64_t(o.Depth),
 		dparam_type: ctype(o.DALog.Type), accumulate: flag(o.Accumulate),
 	}
-	return err == nil && computed(o.QKV) && run(k, C.gk_op_delta_rule_backward, o.QKV.Type, &args), err
+	return err == nil && computed(o.QKV) && k.run(C.gk_op_delta_rule_backward, o.QKV.Type, &args), err
 }
 
 func (k *kernels) deltaRuleDecode(o *device.DeltaRuleDecode) (bool, error) {
@@ -48,5 +48,5 @@ func (k *kernels) deltaRuleDecode(o *device.DeltaRuleDecode) (bool, error) {
 		in:    deltaInputs(o.QKV, o.A, o.B, o.ALog, o.DTBias, o.KeyHeads, o.KeySize, o.ValueSize),
 		batch: batch, state: floatsAt(o.State), out: o.Out.Pointer(),
 	}
-	return err == nil && computed(o.QKV) && run(k, C.gk_op_delta_rule_decode, o.QKV.Type, &args), err
+	return err == nil && computed(o.QKV) && k.run(C.gk_op_delta_rule_decode, o.QKV.Type, &args), err
 }

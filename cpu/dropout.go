@@ -14,5 +14,5 @@ func (k *kernels) dropout(o *device.Dropout) bool {
 		x: o.X.Pointer(), keys: intsAt(o.Keys), out: o.Out.Pointer(), rows: C.int64_t(o.Rows), dim: C.int64_t(o.Dim),
 		seed: C.uint32_t(o.Seed), threshold: C.uint32_t(o.Threshold), scale: C.float(o.Scale), accumulate: flag(o.Accumulate),
 	}
-	return computed(o.X) && run(k, C.gk_op_dropout, o.X.Type, &args)
+	return computed(o.X) && k.run(C.gk_op_dropout, o.X.Type, &args)
 }

@@ -31,7 +31,7 @@ func (k *kernels) route(o *device.Route) bool {
 		weights: floatsAt(o.Weights), counted: intsAt(o.Counted), load: intsAt(o.Load),
 		rows: C.int64_t(o.Rows), experts: C.int64_t(o.Experts), count: C.int64_t(o.Count), normalize: flag(o.Normalize),
 	}
-	return single(o.Logits) && run(k, C.gk_op_route, device.F32, &args)
+	return single(o.Logits) && k.run(C.gk_op_route, device.F32, &args)
 }
 
 func (k *kernels) routeBackward(o *device.RouteBackward) (bool, error) {
@@ -41,7 +41,7 @@ func (k *kernels) routeBackward(o *device.RouteBackward) (bool, error) {
 		dweights: floatsAt(o.DWeights), dlogits: o.DLogits.Pointer(),
 		rows: C.int64_t(o.Rows), experts: C.int64_t(o.Experts), count: C.int64_t(o.Count), normalize: flag(o.Normalize),
 	}
-	return err == nil && single(o.Logits) && computed(o.DLogits) && run(k, C.gk_op_route_backward, o.DLogits.Type, &args), err
+	return err == nil && single(o.Logits) && computed(o.DLogits) && k.run(C.gk_op_route_backward, o.DLogits.Type, &args), err
 }
 
 func (k *kernels) combineRows(o *device.CombineRows) (bool, error) {
@@ -50,7 +50,7 @@ func (k *kernels) combineRows(o *device.CombineRows) (bool, error) {
 		src: o.Src.Pointer(), slot: intsAt(o.Slot), dst: o.Dst.Pointer(),
 		rows: C.int64_t(o.Rows), count: C.int64_t(o.Count), dim: C.int64_t(o.Dim), accumulate: flag(o.Accumulate),
 	}
-	return err == nil && computed(o.Src) && run(k, C.gk_op_combine_rows, o.Src.Type, &args), err
+	return err == nil && computed(o.Src) && k.run(C.gk_op_combine_rows, o.Src.Type, &args), err
 }
 
 func (k *kernels) groupedMatMul(o *device.GroupedMatMul) (bool, error) {
@@ -72,7 +72,7 @@ func (k *kernels) expertSwiGLU(o *device.ExpertSwiGLU) bool {
 		gate_up: o.GateUp.Pointer(), weights: floatsAt(o.Weights), out: o.Out.Pointer(),
 		rows: C.int64_t(o.Rows), dim: C.int64_t(o.Dim), sigmoid: flag(o.Sigmoid),
 	}
-	return computed(o.GateUp) && run(k, C.gk_op_expert_swiglu, o.GateUp.Type, &args)
+	return computed(o.GateUp) && k.run(C.gk_op_expert_swiglu, o.GateUp.Type, &args)
 }
 
 func (k *kernels) expertSwiGLUBackward(o *device.ExpertSwiGLUBackward) bool {
@@ -81,5 +81,5 @@ func (k *kernels) expertSwiGLUBackward(o *device.ExpertSwiGLUBackward) bool {
 		out: o.DGateUp.Pointer(), dout: o.DOut.Pointer(), dweights: floatsAt(o.DWeights),
 		rows: C.int64_t(o.Rows), dim: C.int64_t(o.Dim), sigmoid: flag(o.Sigmoid),
 	}
-	return computed(o.GateUp) && run(k, C.gk_op_expert_swiglu_backward, o.GateUp.Type, &args)
+	return computed(o.GateUp) && k.run(C.gk_op_expert_swiglu_backward, o.GateUp.Type, &args)
 }

@@ -24,7 +24,7 @@ func (k *kernels) shardSoftmax(o *device.ShardSoftmax) (bool, error) {
 		logits: o.Logits.Pointer(), targets: intsAt(o.Targets), stats: floatsAt(o.Stats),
 		rows: C.int64_t(o.Rows), width: C.int64_t(o.Width), shard: C.int64_t(o.Shard), vocab: C.int64_t(o.Vocab),
 	}
-	return computed(o.Logits) && single(o.Stats) && run(k, C.gk_op_shard_softmax, o.Logits.Type, &args), nil
+	return computed(o.Logits) && single(o.Stats) && k.run(C.gk_op_shard_softmax, o.Logits.Type, &args), nil
 }
 
 func (k *kernels) shardLoss(o *device.ShardLoss) (bool, error) {
@@ -37,5 +37,5 @@ func (k *kernels) shardLoss(o *device.ShardLoss) (bool, error) {
 		shards: C.int64_t(o.Shards), stride: C.int64_t(o.Stats.Len) / C.int64_t(o.Shards), scales: C.int64_t(o.Scale.Len),
 	}
 	return (o.Logits.Absent() || computed(o.Logits)) && single(o.Stats) && single(o.Scale) && single(o.Loss) &&
-		run(k, C.gk_op_shard_loss, cmp.Or(o.Logits.Type, device.F32), &args), nil
+		k.run(C.gk_op_shard_loss, cmp.Or(o.Logits.Type, device.F32), &args), nil
 }

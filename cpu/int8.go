@@ -30,7 +30,7 @@ func (k *kernels) quantizeInt8(o *device.QuantizeInt8) bool {
 		x: o.X.Pointer(), column_scales: floatsAt(o.ColumnScales), codes: codesAt(o.Codes), scales: floatsAt(o.Scales),
 		rows: C.int64_t(o.Rows), dim: C.int64_t(o.Dim), scale_stride: C.int64_t(o.ScaleStride),
 	}
-	return computed(o.X) && run(k, C.gk_op_quantize_int8, o.X.Type, &args)
+	return computed(o.X) && k.run(C.gk_op_quantize_int8, o.X.Type, &args)
 }
 
 func (k *kernels) matMulInt8(o *device.MatMulInt8) bool {
@@ -40,5 +40,5 @@ func (k *kernels) matMulInt8(o *device.MatMulInt8) bool {
 		m: C.int64_t(o.M), n: C.int64_t(o.N), k: C.int64_t(o.K), scale_stride: C.int64_t(o.ScaleStride),
 		trans_b: flag(o.TransB), accumulate: flag(o.Accumulate),
 	}
-	return computed(o.C) && run(k, C.gk_op_matmul_int8, o.C.Type, &args)
+	return computed(o.C) && k.run(C.gk_op_matmul_int8, o.C.Type, &args)
 }

@@ -14,12 +14,12 @@ func init() {
 
 func (k *kernels) scale(o *device.Scale) bool {
 	args := C.gk_scale_args{x: o.X.Pointer(), n: C.int64_t(o.N), factor: C.float(o.Factor)}
-	return computed(o.X) && run(k, C.gk_op_scale, o.X.Type, &args)
+	return computed(o.X) && k.run(C.gk_op_scale, o.X.Type, &args)
 }
 
 func (k *kernels) dequantizeNF4(o *device.DequantizeNF4) bool {
 	args := C.gk_dequantize_nf4_args{
 		codes: intsAt(o.Codes), absmax: o.Absmax.Pointer(), dst: o.Dst.Pointer(), n: C.int64_t(o.N), dtype_absmax: ctype(o.Absmax.Type),
 	}
-	return computed(o.Dst) && run(k, C.gk_op_dequantize_nf4, o.Dst.Type, &args)
+	return computed(o.Dst) && k.run(C.gk_op_dequantize_nf4, o.Dst.Type, &args)
 }

@@ -18,7 +18,7 @@ func (k *kernels) addRMSNorm(o *device.AddRMSNorm) bool {
 		sum: o.Sum.Pointer(), out: o.Out.Pointer(), rstd: floatsAt(o.RStd),
 		rows: C.int64_t(o.Rows), dim: C.int64_t(o.Dim), eps: C.float(o.Eps), unit_offset: flag(o.UnitOffset),
 	}
-	return computed(o.X) && single(o.RStd) && run(k, C.gk_op_add_rms_norm, o.X.Type, &args)
+	return computed(o.X) && single(o.RStd) && k.run(C.gk_op_add_rms_norm, o.X.Type, &args)
 }
 
 func (k *kernels) addRMSNormBackward(o *device.AddRMSNormBackward) bool {
@@ -29,5 +29,5 @@ func (k *kernels) addRMSNormBackward(o *device.AddRMSNormBackward) bool {
 		dweight_type: ctype(o.DWeight.Type), accumulate: flag(o.Accumulate), unit_offset: flag(o.UnitOffset),
 	}
 	return computed(o.DOut) && computed(o.DWeight) && single(o.RStd) &&
-		run(k, C.gk_op_add_rms_norm_backward, o.DOut.Type, &args)
+		k.run(C.gk_op_add_rms_norm_backward, o.DOut.Type, &args)
 }

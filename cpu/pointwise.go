@@ -29,7 +29,7 @@ func (k *kernels) embed(o *device.Embed) (bool, error) {
 		table: o.Table.Pointer(), ids: intsAt(o.IDs), out: o.Out.Pointer(), rows: C.int64_t(o.Rows), dim: C.int64_t(o.Dim),
 		first: C.int64_t(o.First), held: C.int64_t(o.Table.Len),
 	}
-	return computed(o.Table) && run(k, C.gk_op_embed, o.Table.Type, &args), nil
+	return computed(o.Table) && k.run(C.gk_op_embed, o.Table.Type, &args), nil
 }
 
 func (k *kernels) embedBackward(o *device.EmbedBackward) (bool, error) {
@@ -41,12 +41,12 @@ func (k *kernels) embedBackward(o *device.EmbedBackward) (bool, error) {
 		dim: C.int64_t(o.Dim), vocab: C.int64_t(o.Vocab), dtable_type: ctype(o.DTable.Type),
 		first: C.int64_t(o.FirstRow), held: C.int64_t(o.DTable.Len) / C.int64_t(o.Dim),
 	}
-	return computed(o.DOut) && computed(o.DTable) && run(k, C.gk_op_embed_backward, o.DOut.Type, &args), nil
+	return computed(o.DOut) && computed(o.DTable) && k.run(C.gk_op_embed_backward, o.DOut.Type, &args), nil
 }
 
 func (k *kernels) swiGLU(o *device.SwiGLU) bool {
 	args := C.gk_swiglu_args{gate: o.Gate.Pointer(), up: o.Up.Pointer(), out: o.Out.Pointer(), n: C.int64_t(o.N), sigmoid: flag(o.Sigmoid)}
-	return computed(o.Gate) && run(k, C.gk_op_swiglu, o.Gate.Type, &args)
+	return computed(o.Gate) && k.run(C.gk_op_swiglu, o.Gate.Type, &args)
 }
 
 func (k *kernels) swiGLUBackward(o *device.SwiGLUBackward) bool {
@@ -54,17 +54,17 @@ func (k *kernels) swiGLUBackward(o *device.SwiGLUBackward) bool {
 		gate: o.Gate.Pointer(), up: o.Up.Pointer(), dout: o.DOut.Pointer(),
 		dgate: o.DGate.Pointer(), dup: o.DUp.Pointer(), n: C.int64_t(o.N), sigmoid: flag(o.Sigmoid),
 	}
-	return computed(o.Gate) && run(k, C.gk_op_swiglu_backward, o.Gate.Type, &args)
+	return computed(o.Gate) && k.run(C.gk_op_swiglu_backward, o.Gate.Type, &args)
 }
 
 func (k *kernels) cast(o *device.Cast) bool {
 	args := C.gk_move_args{src: o.Src.Pointer(), dst: o.Dst.Pointer(), n: C.int64_t(o.N), dst_type: ctype(o.Dst.Type)}
-	return computed(o.Src) && computed(o.Dst) && run(k, C.gk_op_cast, o.Src.Type, &args)
+	return computed(o.Src) && computed(o.Dst) && k.run(C.gk_op_cast, o.Src.Type, &args)
 }
 
 func (k *kernels) copy(o *device.Copy) bool {
 	args := C.gk_move_args{src: o.Src.Pointer(), dst: o.Dst.Pointer(), n: C.int64_t(o.N), size: C.int64_t(o.Src.Type.Size())}
-	return run(k, C.gk_op_copy, device.F32, &args)
+	return k.run(C.gk_op_copy, device.F32, &args)
 }
 
 func (k *kernels) fill(o *device.Fill) bool {
@@ -80,5 +80,5 @@ func (k *kernels) fill(o *device.Fill) bool {
 		bits = math.Float64bits(float64(o.Value))
 	}
 	args := C.gk_move_args{dst: o.Dst.Pointer(), n: C.int64_t(o.N), size: C.int64_t(o.Dst.Type.Size()), bits: C.uint64_t(bits)}
-	return run(k, C.gk_op_fill, device.F32, &args)
+	return k.run(C.gk_op_fill, device.F32, &args)
 }

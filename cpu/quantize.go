@@ -16,7 +16,7 @@ func (k *kernels) quantize(o *device.Quantize) bool {
 	args := C.gk_quantize_args{
 		src: floatsAt(o.Src), base: o.Base.Pointer(), dst: (*C.uint8_t)(o.Dst.Pointer()), n: C.int64_t(o.N), bits: C.int(o.Bits),
 	}
-	return run(k, C.gk_op_quantize, o.Base.Type, &args)
+	return k.run(C.gk_op_quantize, o.Base.Type, &args)
 }
 
 func (k *kernels) dequantize(o *device.Dequantize) bool {
@@ -24,5 +24,5 @@ func (k *kernels) dequantize(o *device.Dequantize) bool {
 		src: (*C.uint8_t)(o.Src.Pointer()), dst: o.Dst.Pointer(), n: C.int64_t(o.N), parts: C.int64_t(o.Parts),
 		bits: C.int(o.Bits), accumulate: flag(o.Accumulate),
 	}
-	return run(k, C.gk_op_dequantize, o.Dst.Type, &args)
+	return k.run(C.gk_op_dequantize, o.Dst.Type, &args)
 }

@@ -44,7 +44,7 @@ func (k *kernels) biasBackward(o *device.BiasBackward) bool {
 		dout: o.DOut.Pointer(), dbias: o.DBias.Pointer(), m: C.int64_t(o.M), n: C.int64_t(o.N),
 		dbias_type: ctype(o.DBias.Type), accumulate: flag(o.Accumulate),
 	}
-	return computed(o.DOut) && computed(o.DBias) && run(k, C.gk_op_bias_backward, o.DOut.Type, &args)
+	return computed(o.DOut) && computed(o.DBias) && k.run(C.gk_op_bias_backward, o.DOut.Type, &args)
 }
 
 func (k *kernels) headLoss(o *device.HeadLoss) (bool, error) {
@@ -56,11 +56,11 @@ func (k *kernels) headLoss(o *device.HeadLoss) (bool, error) {
 		rows: C.int64_t(o.Rows), vocab: C.int64_t(o.Vocab), backward: flag(o.Backward),
 	}
 	return computed(o.Logits) && single(o.Scale) && single(o.Loss) &&
-		run(k, C.gk_op_head_loss, o.Logits.Type, &args), nil
+		k.run(C.gk_op_head_loss, o.Logits.Type, &args), nil
 }
 
 // vector runs an operation that makes one number of a vector.
 func (k *kernels) vector(op C.int, x, out device.Tensor, n int) bool {
 	args := C.gk_vector_args{x: x.Pointer(), out: out.Pointer(), n: C.int64_t(n)}
-	return computed(x) && run(k, op, x.Type, &args)
+	return computed(x) && k.run(op, x.Type, &args)
 }

@@ -32,7 +32,7 @@ func (k *kernels) qkNormRoPE(o *device.QKNormRoPE) (bool, error) {
 		x: o.K.Pointer(), weight: o.KWeight.Pointer(), out: o.KOut.Pointer(), rstd: floatsAt(o.KRStd), heads: C.int64_t(o.KVHeads),
 	}
 	return computed(o.Q) && single(o.Cos) && single(o.Sin) && single(o.QRStd) && single(o.KRStd) &&
-		run(k, C.gk_op_qk_norm_rope, o.Q.Type, &args), nil
+		k.run(C.gk_op_qk_norm_rope, o.Q.Type, &args), nil
 }
 
 func (k *kernels) qkNormRoPEBackward(o *device.QKNormRoPEBackward) (bool, error) {
@@ -58,5 +58,5 @@ func (k *kernels) qkNormRoPEBackward(o *device.QKNormRoPEBackward) (bool, error)
 		dout: o.DKOut.Pointer(), x: o.K.Pointer(), weight: o.KWeight.Pointer(), rstd: floatsAt(o.KRStd),
 		dx: o.DK.Pointer(), dweight: o.DKWeight.Pointer(), heads: C.int64_t(o.KVHeads), dweight_type: ctype(o.DKWeight.Type),
 	}
-	return run(k, C.gk_op_qk_norm_rope_backward, o.DQOut.Type, &args), nil
+	return k.run(C.gk_op_qk_norm_rope_backward, o.DQOut.Type, &args), nil
 }

@@ -31,12 +31,12 @@ func (k *kernels) copyRows(src, index, dst device.Tensor, dim, srcRows int) bool
 	if src.Type == device.I32 { // the kernel copies bits
 		src.Type = device.F32
 	}
-	return computed(src) && run(k, C.gk_op_copy_rows, src.Type, &args)
+	return computed(src) && k.run(C.gk_op_copy_rows, src.Type, &args)
 }
 
 func (k *kernels) scaleRows(o *device.ScaleRows) bool {
 	args := C.gk_scale_rows_args{
 		x: o.X.Pointer(), weights: floatsAt(o.Weights), out: o.Out.Pointer(), rows: C.int64_t(o.Rows), dim: C.int64_t(o.Dim),
 	}
-	return computed(o.X) && run(k, C.gk_op_scale_rows, o.X.Type, &args)
+	return computed(o.X) && k.run(C.gk_op_scale_rows, o.X.Type, &args)
 }

@@ -49,7 +49,7 @@ func (k *kernels) Run(op device.Op) error {
 func (k *kernels) Close() error { k.close(); return nil }
 
 // run calls the kernel of an operation for operands of type t. It says whether it ran.
-func run[A any](k *kernels, op C.int, t device.DType, args *A) bool {
+func (k *kernels) run[A any](op C.int, t device.DType, args *A) bool {
 	return C.gk_run(k.ctx, op, ctype(t), unsafe.Pointer(args)) == 0
 }
 

@@ -21,5 +21,5 @@ func (k *kernels) sample(o *device.Sample) bool {
 	if !o.TopP.Absent() {
 		args.top_p = *floatsAt(o.TopP)
 	}
-	return run(k, C.gk_op_sample, device.F32, &args)
+	return k.run(C.gk_op_sample, device.F32, &args)
 }

@@ -26,7 +26,7 @@ func (k *kernels) addLayerNorm(o *device.AddLayerNorm) bool {
 		residual: floatsAt(o.Residual), x: o.X.Pointer(), weight: o.Weight.Pointer(), bias: o.Bias.Pointer(),
 		sum: floatsAt(o.Sum), out: o.Out.Pointer(), rows: C.int64_t(o.Rows), dim: C.int64_t(o.Dim), eps: C.float(o.Eps),
 	}
-	return computed(o.Out) && run(k, C.gk_op_add_layer_norm, o.Out.Type, &args)
+	return computed(o.Out) && k.run(C.gk_op_add_layer_norm, o.Out.Type, &args)
 }
 
 func (k *kernels) addLayerNormBackward(o *device.AddLayerNormBackward) bool {
@@ -36,18 +36,18 @@ func (k *kernels) addLayerNormBackward(o *device.AddLayerNormBackward) bool {
 		dweight: floatsAt(o.DWeight), dbias: floatsAt(o.DBias), parts: floatsAt(o.Parts),
 		rows: C.int64_t(o.Rows), dim: C.int64_t(o.Dim), eps: C.float(o.Eps), rms: flag(o.RMS), accumulate: flag(o.Accumulate),
 	}
-	return computed(o.DOut) && run(k, C.gk_op_add_layer_norm_backward, o.DOut.Type, &args)
+	return computed(o.DOut) && k.run(C.gk_op_add_layer_norm_backward, o.DOut.Type, &args)
 }
 
 func (k *kernels) gelu(o *device.GELU) bool {
 	args := geluArgs(o.X, o.Out, o.Tanh, o.Quick)
-	return computed(o.X) && run(k, C.gk_op_gelu, o.X.Type, &args)
+	return computed(o.X) && k.run(C.gk_op_gelu, o.X.Type, &args)
 }
 
 func (k *kernels) geluBackward(o *device.GELUBackward) bool {
 	args := geluArgs(o.X, o.DX, o.Tanh, o.Quick)
 	args.dout = o.DOut.Pointer()
-	return computed(o.X) && run(k, C.gk_op_gelu_backward, o.X.Type, &args)
+	return computed(o.X) && k.run(C.gk_op_gelu_backward, o.X.Type, &args)
 }
 
 func geluArgs(x, out device.Tensor, tanh, quick bool) C.gk_gelu_args {
@@ -70,9 +70,9 @@ func (k *kernels) attentionBidirectional(o *device.AttentionBidirectional) (bool
 		return false, err
 	}
 	if k.hasWindowKernel(o.Q.Type, o.HeadSize, o.End) {
-		return computed(o.Q) && run(k, C.gk_op_window_attention, o.Q.Type, &args), nil
+		return computed(o.Q) && k.run(C.gk_op_window_attention, o.Q.Type, &args), nil
 	}
-	return computed(o.Q) && run(k, C.gk_op_attention, o.Q.Type, &args), nil
+	return computed(o.Q) && k.run(C.gk_op_attention, o.Q.Type, &args), nil
 }
 
 func (k *kernels) attentionBidirectionalBackward(o *device.AttentionBidirectionalBackward) (bool, error) {
@@ -91,9 +91,9 @@ func (k *kernels) attentionBidirectionalBackward(o *device.AttentionBidirectiona
 		clear(unsafe.Slice((*byte)(args.dv), o.DV.Bytes())[padding:])
 	}
 	if k.hasWindowKernel(o.Q.Type, o.HeadSize, o.End) {
-		return computed(o.Q) && run(k, C.gk_op_window_attention_backward, o.Q.Type, &args), nil
+		return computed(o.Q) && k.run(C.gk_op_window_attention_backward, o.Q.Type, &args), nil
 	}
-	return computed(o.Q) && run(k, C.gk_op_attention_backward, o.Q.Type, &args), nil
+	return computed(o.Q) && k.run(C.gk_op_attention_backward, o.Q.Type, &args), nil
 }
 
 // hasWindowKernel reports whether the kernels for small windows apply. They have the general kernels' bits, except

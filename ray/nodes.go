@@ -47,8 +47,8 @@ type clusterState struct {
 }
 
 func (c *Client) state(ctx context.Context) (s clusterState, err error) {
-	if s.nodes, err = list[node](ctx, c, "nodes", ""); err == nil {
-		s.actors, err = list[actor](ctx, c, "actors", "&filter_keys=state&filter_predicates=!%3D&filter_values=DEAD")
+	if s.nodes, err = c.list[node](ctx, "nodes", ""); err == nil {
+		s.actors, err = c.list[actor](ctx, "actors", "&filter_keys=state&filter_predicates=!%3D&filter_values=DEAD")
 	}
 	return s, err
 }
@@ -62,7 +62,7 @@ func (s clusterState) node(id string) node {
 }
 
 // list queries the state API which, unlike the dashboard's summaries, is not cached.
-func list[T any](ctx context.Context, c *Client, kind, filter string) ([]T, error) {
+func (c *Client) list[T any](ctx context.Context, kind, filter string) ([]T, error) {
 	var reply struct {
 		Data struct{ Result *struct{ Result []T } }
 	}
@@ -84,7 +84,7 @@ func (s clusterState) hasGPUs() bool {
 
 // HasGPUs reports whether any node that has joined the cluster has a GPU.
 func (c *Client) HasGPUs(ctx context.Context) (bool, error) {
-	nodes, err := list[node](ctx, c, "nodes", "")
+	nodes, err := c.list[node](ctx, "nodes", "")
 	return clusterState{nodes: nodes}.hasGPUs(), err
 }
 

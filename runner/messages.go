@@ -90,7 +90,7 @@ func joinParts(handle func(rank int, encoded []byte)) func(rank int, kind, text 
 
 // shareInNode returns the value of the node's first rank. It is collective. The value passes through a
 // file, because an exchange would send every node's to every rank.
-func shareInNode[T any](r *rank, key string, value T) (T, error) {
+func (r *rank) shareInNode[T any](key string, value T) (T, error) {
 	if r.start.LocalRanks == 1 {
 		return value, nil
 	}

@@ -187,7 +187,7 @@ func (r *rank) Exchange(ctx context.Context, key string, value []byte) ([][]byte
 
 // allGather returns every rank's value, by rank. It is a barrier without a timeout,
 // which only the failure of the run interrupts.
-func allGather[T any](r *rank, key string, value T) ([]T, error) {
+func (r *rank) allGather[T any](key string, value T) ([]T, error) {
 	data, err := json.Marshal(value)
 	if err != nil {
 		return nil, err
@@ -206,13 +206,13 @@ func allGather[T any](r *rank, key string, value T) ([]T, error) {
 }
 
 // broadcast returns to all ranks what resolve, which reads inputs, returns on rank 0.
-func broadcast[T any](r *rank, key string, resolve func() (T, error)) (value T, err error) {
+func (r *rank) broadcast[T any](key string, resolve func() (T, error)) (value T, err error) {
 	if r.start.Rank == 0 {
 		if value, err = resolve(); err != nil {
 			return value, r.inputError(err)
 		}
 	}
-	all, err := allGather(r, key, value)
+	all, err := r.allGather(key, value)
 	if err != nil {
 		return value, err
 	}
@@ -242,7 +242,7 @@ func (r *rank) timeDownload() (done func()) {
 
 // endPhase is a barrier at which all ranks stop if any of them was asked to.
 func (r *rank) endPhase(ctx context.Context, phase string) error {
-	stops, err := allGather(r, phase, ctx.Err() != nil)
+	stops, err := r.allGather(phase, ctx.Err() != nil)
 	if slices.Contains(stops, true) {
 		return stopCause(ctx)
 	}

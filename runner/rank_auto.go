@@ -51,7 +51,7 @@ func (r *registeredRank) chooseSettings(ctx context.Context, work *train.Work, e
 		l.env.Sharding.Overlap = "full" // unless the search finds memory short
 	}
 	l.env.Sharding.GenerationGather = r.cfg.Scaling.Sharding.GenerationGather
-	r.rec.Auto, err = broadcast(r.rank, "settings", func() (auto *record.Auto, err error) {
+	r.rec.Auto, err = r.broadcast("settings", func() (auto *record.Auto, err error) {
 		auto, l.slowPlan, err = r.solve(ctx, *work, env, memory, stepSize)
 		return auto, err
 	})
@@ -85,7 +85,7 @@ func (r *registeredRank) smallestMemory(env train.RankEnv) (autoplan.Memory, err
 		}
 	}
 	m.HostOverhead = r.choice.HostOverhead(s)
-	all, err := allGather(r.rank, "memory", [2]int64{m.GPU, m.Host})
+	all, err := r.allGather("memory", [2]int64{m.GPU, m.Host})
 	minKnown := func(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 	for _, peer := range all {
 		m.GPU, m.Host = minKnown(m.GPU, peer[0]), minKnown(m.Host, peer[1])

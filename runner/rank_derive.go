@@ -23,7 +23,7 @@ func (r *registeredRank) chooseDefaults(ctx context.Context, work *train.Work) (
 	if !open.HasChoices() {
 		return open, nil
 	}
-	choice, err := broadcast(r.rank, "defaults", func() (defaults.Choice, error) {
+	choice, err := r.broadcast("defaults", func() (defaults.Choice, error) {
 		local, err := r.prefetch.localInputs(*r.cfg)
 		if err != nil {
 			return defaults.Choice{}, err
@@ -62,7 +62,7 @@ func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, m
 		Config: *r.cfg, Open: open, GPU: r.choice.GPUs != nil, Saved: r.spec.Resume.Settings,
 		Choose: func(cfg config.Config, omitted stepsize.Keys) (stepsize.Choice, error) {
 			var own stepsize.Choice
-			choice, err := broadcast(r.rank, "step size", func() (_ stepsize.Choice, err error) {
+			choice, err := r.broadcast("step size", func() (_ stepsize.Choice, err error) {
 				own, err = r.chooseStepSize(ctx, cfg, omitted, *work, memory)
 				return own, err
 			})

@@ -36,7 +36,7 @@ func (s *saver) skipFinal(ctx context.Context) (bool, error) {
 	if s.cfg.Run.Checkpoint.Final != "never" {
 		return false, nil
 	}
-	stops, err := allGather(s.rank, "final checkpoint", ctx.Err() != nil)
+	stops, err := s.allGather("final checkpoint", ctx.Err() != nil)
 	return !slices.Contains(stops, true), err
 }
 
@@ -79,7 +79,7 @@ func (r *rank) restartFollows(step int) (bool, error) {
 		defer r.watchdog.enter("")
 		answer, _ = r.session.Request(fmt.Sprint(requestRestart, " ", step)) // when in doubt, export
 	}
-	restarts, err := allGather(r, "restart", len(answer) > 0)
+	restarts, err := r.allGather("restart", len(answer) > 0)
 	if err != nil || !restarts[0] {
 		return false, err
 	}

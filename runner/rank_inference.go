@@ -100,7 +100,7 @@ func (r *inferenceRank) prepareJob() (job inference.Job, err error) {
 			return job, r.inputError(err)
 		}
 	}
-	if r.inputs, err = shareInNode(r.rank, "inputs", r.inputs); err != nil {
+	if r.inputs, err = r.shareInNode("inputs", r.inputs); err != nil {
 		return job, err
 	}
 	r.rec.Model = record.Model{
@@ -160,7 +160,7 @@ func (r *inferenceRank) download(work train.Work, use modelUse) (in inferenceInp
 
 // plan returns this rank's plan for a pass. It checks that all ranks and attempts have the same input.
 func (r *inferenceRank) plan(o fsdp.Options, d autoplan.Demand) (*fsdp.Plan, error) {
-	layout, err := broadcast(r.rank, "settings", func() (fsdp.Options, error) {
+	layout, err := r.broadcast("settings", func() (fsdp.Options, error) {
 		c, err := r.Choose(o, d)
 		if err != nil {
 			return o, err
@@ -200,7 +200,7 @@ func (r *inferenceRank) plan(o fsdp.Options, d autoplan.Demand) (*fsdp.Plan, err
 }
 
 func (r *inferenceRank) compareInputs(fingerprint string) error {
-	all, err := allGather(r.rank, "fingerprint", fingerprint)
+	all, err := r.allGather("fingerprint", fingerprint)
 	if err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func (r *rank) pinInputs(ctx context.Context) (context.Context, error) {
 	if r.spec.Listed == earlierAttempt {
 		list = r.checkListing
 	}
-	content, err := broadcast(r, "listing", func() ([]byte, error) { return list(ctx) })
+	content, err := r.broadcast("listing", func() ([]byte, error) { return list(ctx) })
 	if err != nil || r.start.LocalRank != 0 { // only a node's first rank downloads
 		return ctx, err
 	}

@@ -58,7 +58,7 @@ func (r *rank) pinModel(ctx context.Context, work *train.Work, use modelUse) (er
 		work.Model = hfcache.AtRevision(work.Model, work.Revision) // leaves the cache's branches alone
 		return nil
 	}
-	work.Revision, err = broadcast(r, "revision", func() (string, error) { return hub.Pin(ctx, work.Model, use.weights, r.logf) })
+	work.Revision, err = r.broadcast("revision", func() (string, error) { return hub.Pin(ctx, work.Model, use.weights, r.logf) })
 	return err
 }
 

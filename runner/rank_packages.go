@@ -24,7 +24,7 @@ func (r *rank) recordRewardPackages(ctx context.Context, run *train.Run) (err er
 			return r.inputError(err)
 		}
 	}
-	all, err := allGather(r, "reward packages", mine)
+	all, err := r.allGather("reward packages", mine)
 	if err != nil {
 		return err
 	}

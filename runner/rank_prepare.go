@@ -117,14 +117,14 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 		}
 		r.rec.EarlierStages = r.earlierStages(run)
 	}
-	all, err := allGather(r.rank, "inputs", mine)
+	all, err := r.allGather("inputs", mine)
 	if err != nil {
 		return nil, err
 	}
 	if err := r.compareInputs(all); err != nil {
 		return nil, exit.User(err)
 	}
-	node, err := shareInNode(r.rank, "inputs", mine.node)
+	node, err := r.shareInNode("inputs", mine.node)
 	if err != nil {
 		return nil, err
 	}

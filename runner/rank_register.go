@@ -50,7 +50,7 @@ func (r *rank) register() (*registeredRank, error) {
 	if err := gpus.CheckReserved(); err != nil { // after describeNode, so that the record shows the cause
 		return nil, r.inputError(err)
 	}
-	all, err := allGather(r, "register", mine)
+	all, err := r.allGather("register", mine)
 	if err != nil {
 		return nil, err
 	}

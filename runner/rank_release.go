@@ -25,5 +25,5 @@ func (r *rank) releaseTools(ctx context.Context, err error, release func(context
 	}
 	r.watchdog.enter("") // releasing has its own limit
 	release(r.session.Context())
-	_, _ = allGather(r, "release", true) // the results are complete, so a peer's failure is for it to report
+	_, _ = r.allGather("release", true) // the results are complete, so a peer's failure is for it to report
 }

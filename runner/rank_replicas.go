@@ -30,7 +30,7 @@ func (r *preparedRank) checkReplicas(step int) error {
 	if err != nil || len(hashes) == 0 {
 		return err
 	}
-	byRank, err := allGather(r.rank, "replica hashes", hashes)
+	byRank, err := r.allGather("replica hashes", hashes)
 	if err != nil {
 		return err
 	}

@@ -85,7 +85,7 @@ func (s s3Bucket) export(dir exportDir, stream exportStream) error {
 		s.printf("uploading the model straight to %s\n", s.location(dir.name))
 	}
 	for {
-		actions, err := allGather(s.rank, "export route", u.next)
+		actions, err := s.allGather("export route", u.next)
 		switch {
 		case err != nil:
 		case actions[0] == sendToLauncher:

@@ -140,7 +140,7 @@ func (s *saver) timeIsUp(sum train.Summary, period time.Duration) (bool, error) 
 		period = checkpoint.AutoInterval(s.run.Plan.Adapter != nil || s.run.Plan.Parts != nil, save, s.pause)
 		steps = s.clock.stepsUntilAuto(period, save, s.run.Steps()-sum.Steps, evaluatesNext || s.scored())
 	}
-	all, err := allGather(s.rank, "checkpoint clock", steps)
+	all, err := s.allGather("checkpoint clock", steps)
 	if err != nil {
 		return false, err
 	}

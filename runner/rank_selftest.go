@@ -89,7 +89,7 @@ func (r *rank) gatherMismatches(key string, result selftest.Result, where, comma
 	for _, m := range result.Mismatches[:min(len(result.Mismatches), maxMismatches)] {
 		mine = append(mine, selfTestFailure{r.start.Rank, fmt.Sprintf("%s failed on %s: %s", m.Operation, where, m.Detail), command})
 	}
-	byRank, err := allGather(r, key, mine)
+	byRank, err := r.allGather(key, mine)
 	for _, failures := range byRank {
 		all = append(all, failures...)
 	}
@@ -106,7 +106,7 @@ func (r *rank) failSelfTest(failures []selfTestFailure) error {
 	if err := r.send(event{Record: &r.rec}); err != nil {
 		return err
 	}
-	if _, err := allGather(r, "self-test recorded", true); err != nil { // no rank ends the run before that
+	if _, err := r.allGather("self-test recorded", true); err != nil { // no rank ends the run before that
 		return err
 	}
 	first := failures[0]

@@ -211,7 +211,7 @@ func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where str
 			return "", err
 		}
 		// Rank 0 has checked the disk.
-		merge, err := allGather(r.rank, "merge", !sum.Interrupted && (finished || sum.Restored > 0) && r.run.Work.Train.ExportsModel())
+		merge, err := r.allGather("merge", !sum.Interrupted && (finished || sum.Restored > 0) && r.run.Work.Train.ExportsModel())
 		dirs = exportDirs
 		kind = modelcard.Merged
 		if err != nil || !merge[0] {

@@ -27,7 +27,7 @@ func (r *registeredRank) connect() error {
 			return err
 		}
 	}
-	all, err := allGather(r.rank, "connect", mine)
+	all, err := r.allGather("connect", mine)
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (r *rank) reportThroughput(sum train.Summary, traffic efaCounters) error {
 	if r.start.Nodes == 1 || sum.Steps == 0 {
 		return nil
 	}
-	all, err := allGather(r, "traffic", traffic)
+	all, err := r.allGather("traffic", traffic)
 	if err != nil {
 		return err
 	}

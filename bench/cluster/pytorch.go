@@ -79,7 +79,7 @@ func (r *rank) torchEnvironment() ([]string, error) {
 		return nil, err
 	}
 	listener.Close()
-	ports, err := allGather(r, listener.Addr().(*net.TCPAddr).Port)
+	ports, err := r.allGather(listener.Addr().(*net.TCPAddr).Port)
 	if err != nil {
 		return nil, err
 	}

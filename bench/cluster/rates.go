@@ -150,7 +150,7 @@ func (p *probe) secondsBeside(ops []device.Op, other device.Stream, otherOps []d
 			p.err = other.Sync()
 		}
 		if p.err == nil {
-			all, p.err = allGather(p.rank, time.Since(began))
+			all, p.err = p.rank.allGather(time.Since(began))
 		}
 		if p.err == nil && n > 1 && slices.Max(all) >= p.duration {
 			return slices.Max(all).Seconds() / float64(n)

@@ -102,7 +102,7 @@ func runRank(ctx context.Context) (int, error) {
 }
 
 // allGather returns every rank's value, by rank.
-func allGather[T any](r *rank, value T) ([]T, error) {
+func (r *rank) allGather[T any](value T) ([]T, error) {
 	data, err := json.Marshal(value)
 	if err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func (r *rank) ncclTransport() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	all, err := allGather(r, mine)
+	all, err := r.allGather(mine)
 	if err != nil {
 		return "", err
 	}

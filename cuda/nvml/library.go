@@ -108,7 +108,7 @@ type resultError nvml.Return
 func (e resultError) Error() string { return errorText(nvml.Return(e)) }
 
 // query runs call, or returns an error without calling it if the library lacks the named function.
-func query[T any](l *Library, function string, call func() (T, nvml.Return)) (T, error) {
+func (l *Library) query[T any](function string, call func() (T, nvml.Return)) (T, error) {
 	var none T
 	if l.calls.Extensions().LookupSymbol(function) != nil {
 		return none, fmt.Errorf("this driver has no %s", function)
@@ -123,14 +123,14 @@ func query[T any](l *Library, function string, call func() (T, nvml.Return)) (T,
 // Report queries the status of all GPUs.
 func (l *Library) Report() Report {
 	r := Report{Library: l.path}
-	r.Release = record.ValueOf(query(l, "nvmlSystemGetDriverVersion", l.calls.SystemGetDriverVersion))
-	n, err := query(l, "nvmlDeviceGetCount_v2", l.calls.DeviceGetCount)
+	r.Release = record.ValueOf(l.query("nvmlSystemGetDriverVersion", l.calls.SystemGetDriverVersion))
+	n, err := l.query("nvmlDeviceGetCount_v2", l.calls.DeviceGetCount)
 	if err != nil {
 		r.Problem = "nvml: " + err.Error()
 		return r
 	}
 	for i := range n {
-		d, err := query(l, "nvmlDeviceGetHandleByIndex_v2", func() (nvml.Device, nvml.Return) { return l.calls.DeviceGetHandleByIndex(i) })
+		d, err := l.query("nvmlDeviceGetHandleByIndex_v2", func() (nvml.Device, nvml.Return) { return l.calls.DeviceGetHandleByIndex(i) })
 		if err != nil {
 			r.Problem = fmt.Sprintf("nvml: device %d: %v", i, err)
 			continue
@@ -144,12 +144,12 @@ func (l *Library) Report() Report {
 func (l *Library) HasNVLink(uuids []string) (bool, error) {
 	var devices []nvml.Device
 	for _, uuid := range uuids {
-		d, err := query(l, "nvmlDeviceGetHandleByUUID", func() (nvml.Device, nvml.Return) { return l.calls.DeviceGetHandleByUUID(uuid) })
+		d, err := l.query("nvmlDeviceGetHandleByUUID", func() (nvml.Device, nvml.Return) { return l.calls.DeviceGetHandleByUUID(uuid) })
 		if err != nil {
 			return false, fmt.Errorf("nvml: device %s: %w", uuid, err)
 		}
 		for _, peer := range devices {
-			status, err := query(l, "nvmlDeviceGetP2PStatus", func() (nvml.GpuP2PStatus, nvml.Return) {
+			status, err := l.query("nvmlDeviceGetP2PStatus", func() (nvml.GpuP2PStatus, nvml.Return) {
 				return d.GetP2PStatus(peer, nvml.P2P_CAPS_INDEX_NVLINK)
 			})
 			if err != nil {
@@ -166,7 +166,7 @@ func (l *Library) HasNVLink(uuids []string) (bool, error) {
 
 // memory counts memory that the driver reserves as used, which is all that older drivers report.
 func (l *Library) memory(d nvml.Device) (Memory, error) {
-	m, err := query(l, "nvmlDeviceGetMemoryInfo", d.GetMemoryInfo)
+	m, err := l.query("nvmlDeviceGetMemoryInfo", d.GetMemoryInfo)
 	return Memory{Total: int64(m.Total), Used: int64(m.Used)}, err
 }
 
@@ -179,28 +179,28 @@ func combine[A, B, T any](a A, errA error, b B, errB error, make func(A, B) T) r
 }
 
 func (l *Library) device(d nvml.Device) (out Device) {
-	out.UUID, _ = query(l, "nvmlDeviceGetUUID", d.GetUUID)
-	if p, err := query(l, "nvmlDeviceGetPciInfo_v3", d.GetPciInfo); err == nil {
+	out.UUID, _ = l.query("nvmlDeviceGetUUID", d.GetUUID)
+	if p, err := l.query("nvmlDeviceGetPciInfo_v3", d.GetPciInfo); err == nil {
 		out.PCI = fmt.Sprintf("%04x:%02x:%02x.0", p.Domain, p.Bus, p.Device)
 	}
-	out.Name = record.ValueOf(query(l, "nvmlDeviceGetName", d.GetName))
+	out.Name = record.ValueOf(l.query("nvmlDeviceGetName", d.GetName))
 	out.Memory = record.ValueOf(l.memory(d))
 	out.SMClock, out.MemoryClock = l.clock(d, nvml.CLOCK_SM), l.clock(d, nvml.CLOCK_MEM)
 
-	now, errNow := query(l, "nvmlDeviceGetPowerUsage", d.GetPowerUsage)
-	limit, errLimit := query(l, "nvmlDeviceGetEnforcedPowerLimit", d.GetEnforcedPowerLimit)
+	now, errNow := l.query("nvmlDeviceGetPowerUsage", d.GetPowerUsage)
+	limit, errLimit := l.query("nvmlDeviceGetEnforcedPowerLimit", d.GetEnforcedPowerLimit)
 	out.Power = combine(now, errNow, limit, errLimit, func(a, b uint32) Power {
 		return Power{Now: float64(a) / 1000, Limit: float64(b) / 1000}
 	})
 
-	celsius, err := query(l, "nvmlDeviceGetTemperature", func() (uint32, nvml.Return) { return d.GetTemperature(nvml.TEMPERATURE_GPU) })
+	celsius, err := l.query("nvmlDeviceGetTemperature", func() (uint32, nvml.Return) { return d.GetTemperature(nvml.TEMPERATURE_GPU) })
 	out.Temperature = record.ValueOf(int(celsius), err)
 
-	bits, err := query(l, "nvmlDeviceGetCurrentClocksThrottleReasons", d.GetCurrentClocksThrottleReasons)
+	bits, err := l.query("nvmlDeviceGetCurrentClocksThrottleReasons", d.GetCurrentClocksThrottleReasons)
 	out.Slowed = record.ValueOf(throttleReasons(bits), err)
 
 	out.ECC = record.ValueOf(l.ecc(d))
-	mode, err := query(l, "nvmlDeviceGetMigMode", func() (int, nvml.Return) { now, _, r := d.GetMigMode(); return now, r })
+	mode, err := l.query("nvmlDeviceGetMigMode", func() (int, nvml.Return) { now, _, r := d.GetMigMode(); return now, r })
 	out.MIG = record.ValueOf(mode == nvml.DEVICE_MIG_ENABLE, err)
 	if errors.Is(err, resultError(nvml.ERROR_NOT_SUPPORTED)) {
 		out.MIG = record.Known(false) // this GPU does not support MIG
@@ -211,8 +211,8 @@ func (l *Library) device(d nvml.Device) (out Device) {
 }
 
 func (l *Library) clock(d nvml.Device, of nvml.ClockType) record.Value[Clock] {
-	now, errNow := query(l, "nvmlDeviceGetClockInfo", func() (uint32, nvml.Return) { return d.GetClockInfo(of) })
-	maximum, errMax := query(l, "nvmlDeviceGetMaxClockInfo", func() (uint32, nvml.Return) { return d.GetMaxClockInfo(of) })
+	now, errNow := l.query("nvmlDeviceGetClockInfo", func() (uint32, nvml.Return) { return d.GetClockInfo(of) })
+	maximum, errMax := l.query("nvmlDeviceGetMaxClockInfo", func() (uint32, nvml.Return) { return d.GetMaxClockInfo(of) })
 	return combine(now, errNow, maximum, errMax, func(a, b uint32) Clock { return Clock{Now: int(a), Max: int(b)} })
 }
 
@@ -232,13 +232,13 @@ func throttleReasons(bits uint64) []string {
 }
 
 func (l *Library) ecc(d nvml.Device) (e ECC, err error) {
-	mode, err := query(l, "nvmlDeviceGetEccMode", func() (nvml.EnableState, nvml.Return) { now, _, r := d.GetEccMode(); return now, r })
+	mode, err := l.query("nvmlDeviceGetEccMode", func() (nvml.EnableState, nvml.Return) { now, _, r := d.GetEccMode(); return now, r })
 	if err != nil || mode != nvml.FEATURE_ENABLED {
 		return e, err
 	}
 	e.On = true
 	count := func(kind nvml.MemoryErrorType) (uint64, error) {
-		return query(l, "nvmlDeviceGetTotalEccErrors", func() (uint64, nvml.Return) { return d.GetTotalEccErrors(kind, nvml.VOLATILE_ECC) })
+		return l.query("nvmlDeviceGetTotalEccErrors", func() (uint64, nvml.Return) { return d.GetTotalEccErrors(kind, nvml.VOLATILE_ECC) })
 	}
 	if e.Corrected, err = count(nvml.MEMORY_ERROR_TYPE_CORRECTED); err != nil {
 		return e, err
@@ -258,7 +258,7 @@ func (l *Library) link(d nvml.Device) (k Link, err error) {
 		{&k.MaxGeneration, "nvmlDeviceGetMaxPcieLinkGeneration", d.GetMaxPcieLinkGeneration},
 		{&k.MaxWidth, "nvmlDeviceGetMaxPcieLinkWidth", d.GetMaxPcieLinkWidth},
 	} {
-		if *c.to, err = query(l, c.function, c.call); err != nil {
+		if *c.to, err = l.query(c.function, c.call); err != nil {
 			return k, err
 		}
 	}
@@ -267,7 +267,7 @@ func (l *Library) link(d nvml.Device) (k Link, err error) {
 
 func (l *Library) processes(d nvml.Device) ([]Process, error) {
 	// go-nvml calls the newest of this function's three versions that the library has. R510 added v3.
-	list, err := query(l, "nvmlDeviceGetComputeRunningProcesses_v3", d.GetComputeRunningProcesses)
+	list, err := l.query("nvmlDeviceGetComputeRunningProcesses_v3", d.GetComputeRunningProcesses)
 	if err != nil {
 		return nil, err
 	}

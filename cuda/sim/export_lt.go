@@ -13,7 +13,7 @@ import "unsafe"
 //export sim_cublasLtMatmulDescCreate
 func sim_cublasLtMatmulDescCreate(to *C.uintptr_t, compute, scale C.int) C.cublasStatus_t {
 	return C.cublasStatus_t(inBLAS("cublasLtMatmulDescCreate", func(m *Machine) error {
-		return createDescriptor(m, m.lt.operations, kindOperation, (*uintptr)(unsafe.Pointer(to)), func(name string) *operation {
+		return m.createDescriptor(m.lt.operations, kindOperation, (*uintptr)(unsafe.Pointer(to)), func(name string) *operation {
 			return &operation{name: name, compute: int(compute), scale: int(scale), epilogue: epilogueDefault}
 		})
 	}))
@@ -40,7 +40,7 @@ func sim_cublasLtMatmulDescSetAttribute(op C.uintptr_t, attribute C.int, value u
 //export sim_cublasLtMatrixLayoutCreate
 func sim_cublasLtMatrixLayoutCreate(to *C.uintptr_t, typ C.int, rows, columns C.uint64_t, ld C.int64_t) C.cublasStatus_t {
 	return C.cublasStatus_t(inBLAS("cublasLtMatrixLayoutCreate", func(m *Machine) error {
-		return createDescriptor(m, m.lt.layouts, kindLayout, (*uintptr)(unsafe.Pointer(to)), func(name string) *layout {
+		return m.createDescriptor(m.lt.layouts, kindLayout, (*uintptr)(unsafe.Pointer(to)), func(name string) *layout {
 			return &layout{name, int(typ), uint64(rows), uint64(columns), int64(ld)}
 		})
 	}))
@@ -56,7 +56,7 @@ func sim_cublasLtMatrixLayoutDestroy(l C.uintptr_t) C.cublasStatus_t {
 //export sim_cublasLtMatmulPreferenceCreate
 func sim_cublasLtMatmulPreferenceCreate(to *C.uintptr_t) C.cublasStatus_t {
 	return C.cublasStatus_t(inBLAS("cublasLtMatmulPreferenceCreate", func(m *Machine) error {
-		return createDescriptor(m, m.lt.preferences, kindPreference, (*uintptr)(unsafe.Pointer(to)), func(name string) *preference {
+		return m.createDescriptor(m.lt.preferences, kindPreference, (*uintptr)(unsafe.Pointer(to)), func(name string) *preference {
 			const aligned = defaultAlignment
 			return &preference{name: name, schemes: defaultSchemes, alignments: [4]uint32{aligned, aligned, aligned, aligned}}
 		})

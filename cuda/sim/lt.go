@@ -71,7 +71,7 @@ func (l *ltState) names() (all []string) {
 }
 
 // createDescriptor creates a cuBLASLt descriptor and stores its handle in *to.
-func createDescriptor[T any](m *Machine, objects map[uintptr]*T, kind int, to *uintptr, make func(name string) *T) error {
+func (m *Machine) createDescriptor[T any](objects map[uintptr]*T, kind int, to *uintptr, make func(name string) *T) error {
 	if to == nil {
 		return decline(BLASInvalidValue, "a null pointer for the %s", kindNames[kind])
 	}

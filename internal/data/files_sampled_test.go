@@ -85,7 +85,7 @@ func TestSampleEstimatesTheWholeDataset(t *testing.T) {
 			defer part.Close()
 			all, scale := mustOpen(t, s, Options{}), sample.ScaleOf(ctx)
 			check := func(what string, f sample.Factor, sampled, want int, tolerance float64) {
-				if got := sample.Times(f, sampled); math.Abs(float64(got-want)) > tolerance*float64(want) {
+				if got := f.Times(sampled); math.Abs(float64(got-want)) > tolerance*float64(want) {
 					t.Errorf("%s: estimated %d from %d, want %d", what, got, sampled, want)
 				}
 			}

@@ -129,17 +129,17 @@ func (in Input) followEpisodes(followed *[]string, run config.Config) {
 	}
 	if run.Data.Tools && hasTools(*own) {
 		if own.Episode != "" {
-			override(in, followed, "train.grpo.max_episode_calls", &own.MaxEpisodeCalls, used.MaxEpisodeCalls)
-			override(in, followed, reward.MaxFailedKey, &own.MaxFailedEpisodes, used.MaxFailedEpisodes)
-			override(in, followed, separateReasoningKey, &own.SeparateReasoning, used.SeparateReasoning)
+			in.override(followed, "train.grpo.max_episode_calls", &own.MaxEpisodeCalls, used.MaxEpisodeCalls)
+			in.override(followed, reward.MaxFailedKey, &own.MaxFailedEpisodes, used.MaxFailedEpisodes)
+			in.override(followed, separateReasoningKey, &own.SeparateReasoning, used.SeparateReasoning)
 		} else {
-			override(in, followed, "train.grpo.max_tool_calling_iterations", &own.MaxToolCallingIterations, used.MaxToolCallingIterations)
+			in.override(followed, "train.grpo.max_tool_calling_iterations", &own.MaxToolCallingIterations, used.MaxToolCallingIterations)
 		}
-		override(in, followed, "train.grpo.max_episode_images", &own.MaxEpisodeImages, used.MaxEpisodeImages)
-		override(in, followed, "train.grpo.tool_timeout", &own.ToolTimeout, used.ToolTimeout)
+		in.override(followed, "train.grpo.max_episode_images", &own.MaxEpisodeImages, used.MaxEpisodeImages)
+		in.override(followed, "train.grpo.tool_timeout", &own.ToolTimeout, used.ToolTimeout)
 		if own.EnvironmentFactory != "" {
-			override(in, followed, reward.MaxFailedKey, &own.MaxFailedEpisodes, used.MaxFailedEpisodes)
-			override(in, followed, "train.grpo.done_attribute", &own.DoneAttribute, used.DoneAttribute)
+			in.override(followed, reward.MaxFailedKey, &own.MaxFailedEpisodes, used.MaxFailedEpisodes)
+			in.override(followed, "train.grpo.done_attribute", &own.DoneAttribute, used.DoneAttribute)
 		}
 		if (own.Episode == "") == (used.Episode == "") { // the key bounds either the first prompt or each call
 			own.MaxPromptLength = max(own.MaxPromptLength,
@@ -166,7 +166,7 @@ func sharesFunction(a, b []string) bool {
 }
 
 // override is inherit for a key whose default is not zero.
-func override[T comparable](in Input, followed *[]string, key string, own *T, run T) {
+func (in Input) override[T comparable](followed *[]string, key string, own *T, run T) {
 	if !in.isExplicit(key) && *own != run {
 		*own, *followed = run, append(*followed, fmt.Sprint(key, "=", run))
 	}
@@ -319,7 +319,7 @@ func (in Input) followRecord(ctx context.Context, record usage.Record) (followed
 		lacking = append(lacking, reward.ArgumentsKey)
 	}
 	if record.Tools && in.GRPO != nil && in.GRPO.Episode != "" {
-		override(in, &followed, separateReasoningKey, &in.GRPO.SeparateReasoning, record.SeparateReasoning)
+		in.override(&followed, separateReasoningKey, &in.GRPO.SeparateReasoning, record.SeparateReasoning)
 	}
 	if record.Chat && record.Plain && !in.isExplicit(chatKey) {
 		lacking = append(lacking, chatKey+" (it differed between the sources)")

@@ -271,7 +271,7 @@ func TestSampledTextEstimatesAllTokens(t *testing.T) {
 	for name := range files {
 		ctx := sample.With(within, sample.New(within, 1, nil))
 		sampled := statsOfRun(ctx, t, cfg, "text/"+name).TrainTokens
-		if got := sample.Times(sample.ScaleOf(ctx).Train, sampled); sampled > want*2/3 || got < want*97/100 || got > want*103/100 {
+		if got := sample.ScaleOf(ctx).Train.Times(sampled); sampled > want*2/3 || got < want*97/100 || got > want*103/100 {
 			t.Errorf("%s: estimated %d tokens from %d, want %d", name, got, sampled, want)
 		}
 		isSeekable := name == "a.txt"

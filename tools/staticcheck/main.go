@@ -29,7 +29,7 @@ func main() {
 	}
 	cmd.AddAnalyzers(unused.Analyzer)
 	for _, a := range vet.Suite {
-		if a.Name != "cgocall" && a.Name != "scannererr" { // Go 1.26's vet lacks the second
+		if a.Name != "cgocall" && a.Name != "scannererr" { // Go 1.27's vet lacks the second
 			adapt(a)
 			cmd.AddBareAnalyzers(a)
 		}

@@ -183,7 +183,7 @@ func (r *rendering) substring(s string, start, stop Value) (string, int, bool) {
 
 func (r *rendering) slice(object, start, stop, step Value) Value {
 	if s, ok := object.(*sequence); ok && s.kind < keysView {
-		return r.sequence(s.kind, sliceOf(r, s.items, start, stop, step))
+		return r.sequence(s.kind, r.sliceOf(s.items, start, stop, step))
 	}
 	s, ok := asText(object)
 	if !ok {
@@ -194,10 +194,10 @@ func (r *rendering) slice(object, start, stop, step Value) Value {
 		return like(object, part)
 	}
 	r.alloc(len(s), 10)
-	return like(object, string(sliceOf(r, []rune(s), start, stop, step)))
+	return like(object, string(r.sliceOf([]rune(s), start, stop, step)))
 }
 
-func sliceOf[T any](r *rendering, items []T, start, stop, stride Value) []T {
+func (r *rendering) sliceOf[T any](items []T, start, stop, stride Value) []T {
 	n := len(items)
 	step := min(max(r.integerOr(stride, 1), -n-1), n+1)
 	if step == 0 {

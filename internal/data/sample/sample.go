@@ -125,7 +125,7 @@ func (s *Sampler) RemoteAt(path string) *io.SectionReader {
 type Factor float64
 
 // Times returns the estimate for a count of n.
-func Times[T int | int64](f Factor, n T) T {
+func (f Factor) Times[T int | int64](n T) T {
 	if f == 0 {
 		return n
 	}
@@ -139,8 +139,8 @@ type Scale struct{ Train, HeldOut Factor }
 func (s Scale) Sampled() bool { return s != Scale{} }
 
 // Total returns the estimate for the sum of both splits.
-func Total[T int | int64](s Scale, train, heldOut T) T {
-	return Times(s.Train, train) + Times(s.HeldOut, heldOut)
+func (s Scale) Total[T int | int64](train, heldOut T) T {
+	return s.Train.Times(train) + s.HeldOut.Times(heldOut)
 }
 
 // SetScale records the scale of the data that is being opened.

@@ -18,7 +18,7 @@ func MeasureSize(t train.Settings, d *data.Data, scale sample.Scale, steps int) 
 	if d.Prompts != nil {
 		s.Unit = runsize.Prompt
 		s.PerStep = float64(t.GRPO.PromptsPerStep)
-		s.Epochs = float64(steps) * s.PerStep / float64(sample.Times(scale.Train, len(d.Prompts.Train)))
+		s.Epochs = float64(steps) * s.PerStep / float64(scale.Train.Times(len(d.Prompts.Train)))
 		return s
 	}
 	set := d.Train
@@ -26,7 +26,7 @@ func MeasureSize(t train.Settings, d *data.Data, scale sample.Scale, steps int) 
 		return runsize.Size{}
 	}
 	sequences, limit := t.StepLimits()
-	packs := sample.Times(scale.Train, set.Packs())
+	packs := scale.Train.Times(set.Packs())
 	s.Epochs = float64(steps) * float64(sequences) / float64(packs)
 	if t.Steps == 0 && (!t.DropsLastBatch || limit > 0 || set.SharesPrefixes()) { // the last step is padded
 		s.Epochs = float64(t.Epochs)

@@ -74,13 +74,13 @@ type TextSize struct {
 func measureText(d *data.Data, scale sample.Scale) TextSize {
 	const bytesPerID, bytesPerRow = 4, 48
 	s := d.Stats
-	size := TextSize{Rows: sample.Times(scale.Train, int64(s.Documents)), Bytes: sample.Total(scale, s.TrainBytes, s.HeldOutBytes)}
+	size := TextSize{Rows: scale.Train.Times(int64(s.Documents)), Bytes: scale.Total(s.TrainBytes, s.HeldOutBytes)}
 	for i := range d.Images.Len() {
 		m, pixels := d.Images.At(i), &size.OtherPixels
 		if extension := strings.ToLower(filepath.Ext(m.Path)); extension == ".jpg" || extension == ".jpeg" || extension == "" { // embedded ones have none
 			pixels = &size.JPEGPixels
 		}
-		*pixels += sample.Times(scale.Train, m.VerifiedPixels())
+		*pixels += scale.Train.Times(m.VerifiedPixels())
 	}
 	if d.Prompts != nil {
 		return size
@@ -92,28 +92,28 @@ func measureText(d *data.Data, scale sample.Scale) TextSize {
 		}
 		return max(n, set.Tokens())
 	}
-	tokens := sample.Total(scale, stored(d.Train), stored(d.HeldOut))
+	tokens := scale.Total(stored(d.Train), stored(d.HeldOut))
 	if s.Dropped > 0 { // their tokens are stored, but not counted
 		tokens = max(tokens, size.Bytes/2)
 	}
-	size.CacheBytes = bytesPerID*tokens + bytesPerRow*size.Rows + sample.Times(scale.HeldOut, s.HeldOutBytes)
+	size.CacheBytes = bytesPerID*tokens + bytesPerRow*size.Rows + scale.HeldOut.Times(s.HeldOutBytes)
 	return size
 }
 
 // scaleUp converts the counts of a sample to estimates.
 func (v *Volume) scaleUp(t train.Settings, d *data.Data, scale sample.Scale) {
 	v.Sampled = true
-	v.TrainPacks = sample.Times(scale.Train, v.TrainPacks)
-	v.HeldOutPacks = sample.Times(scale.HeldOut, v.HeldOutPacks)
-	v.Prompts.HeldOut = sample.Times(scale.HeldOut, v.Prompts.HeldOut)
-	v.Samples.Count = min(sample.Times(scale.HeldOut, v.Samples.Count), t.Sample.HeldOut)
+	v.TrainPacks = scale.Train.Times(v.TrainPacks)
+	v.HeldOutPacks = scale.HeldOut.Times(v.HeldOutPacks)
+	v.Prompts.HeldOut = scale.HeldOut.Times(v.Prompts.HeldOut)
+	v.Samples.Count = min(scale.HeldOut.Times(v.Samples.Count), t.Sample.HeldOut)
 	if h := &v.HeldOutTask; h.Fixed {
-		h.Rows = min(sample.Times(scale.HeldOut, h.Rows), cmp.Or(t.Task.Limit, math.MaxInt))
+		h.Rows = min(scale.HeldOut.Times(h.Rows), cmp.Or(t.Task.Limit, math.MaxInt))
 	} else {
-		h.Rows = min(sample.Times(scale.HeldOut, h.Rows), samplelimit.MaxTaskRows)
+		h.Rows = min(scale.HeldOut.Times(h.Rows), samplelimit.MaxTaskRows)
 	}
 	if d.Prompts != nil {
-		v.Steps = t.StepsOverPrompts(sample.Times(scale.Train, len(d.Prompts.Train)))
+		v.Steps = t.StepsOverPrompts(scale.Train.Times(len(d.Prompts.Train)))
 	} else {
 		sequences, _ := t.StepLimits()
 		v.Steps = cmp.Or(t.Steps, max(t.Epochs*v.TrainPacks/sequences, 1))

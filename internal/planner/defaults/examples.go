@@ -84,7 +84,7 @@ func (c *Chooser) MeasureExamples(ctx context.Context, d *data.Data) (err error)
 	}
 	c.set(stepsize.LengthKey, s.length, "%s", s.lengthReason())
 	if len(c.cfg.Data.Validation) == 0 {
-		c.set("data.holdout", r.Settings.Holdout, "keeps %s for evaluation", s.count(sample.Times(s.scale.HeldOut, d.HeldOut.Documents())))
+		c.set("data.holdout", r.Settings.Holdout, "keeps %s for evaluation", s.count(s.scale.HeldOut.Times(d.HeldOut.Documents())))
 	}
 	c.chooseEvaluation()
 	return nil
@@ -184,9 +184,9 @@ func (r *Reader) pack(ctx context.Context, s *survey) (*data.Data, error) {
 			return nil, err
 		}
 		s.scale = sample.ScaleOf(ctx)
-		s.packs = sample.Times(s.scale.Train, d.Train.Packs())
-		s.trained = sample.Times(s.scale.Train, ownDocuments(d))
-		s.heldOut = sample.Times(s.scale.HeldOut, d.HeldOut.Packs())
+		s.packs = s.scale.Train.Times(d.Train.Packs())
+		s.trained = s.scale.Train.Times(ownDocuments(d))
+		s.heldOut = s.scale.HeldOut.Times(d.HeldOut.Packs())
 		if !s.pairs || s.length <= s.minLength || s.stepExamples(minBatch) <= maxStepExamples {
 			for _, line := range lines {
 				r.logOnce("%s", line)

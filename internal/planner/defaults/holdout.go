@@ -102,11 +102,11 @@ func (c *Chooser) splitAndPack(ctx context.Context, r *Reader, s *survey, n prom
 // together and evaluated once, so they count once, unless an environment splits the data byRow.
 func promptHoldout(prompts []*data.Prompt, byRow bool, scale sample.Factor) float64 {
 	if byRow {
-		return min(maxPromptHoldout, maxHeldOutPrompts/float64(sample.Times(scale, len(prompts))))
+		return min(maxPromptHoldout, maxHeldOutPrompts/float64(scale.Times(len(prompts))))
 	}
 	distinct := map[string]bool{}
 	for _, p := range prompts {
 		distinct[p.Prompt+fmt.Sprint(p.Images)] = true
 	}
-	return min(maxPromptHoldout, maxHeldOutPrompts/float64(sample.Times(scale, len(distinct))))
+	return min(maxPromptHoldout, maxHeldOutPrompts/float64(scale.Times(len(distinct))))
 }

@@ -205,8 +205,8 @@ func withMargin(tokens int, scale sample.Scale) int {
 // scaleUp makes the survey of a sample one of all data.
 func (s *survey) scaleUp(d *data.Data, scale sample.Scale, maxPositions int) {
 	s.scale = scale
-	s.documents = sample.Total(scale, s.documents-d.HeldOut.Documents(), d.HeldOut.Documents())
-	s.tokens = sample.Total(scale, s.tokens-d.HeldOut.Tokens(), d.HeldOut.Tokens())
+	s.documents = scale.Total(s.documents-d.HeldOut.Documents(), d.HeldOut.Documents())
+	s.tokens = scale.Total(s.tokens-d.HeldOut.Tokens(), d.HeldOut.Tokens())
 	if !s.examples && d.Stats.TextRows == 0 {
 		s.tokensPerDocument = float64(s.tokens) / float64(s.documents)
 	}
@@ -243,14 +243,14 @@ func (c *Chooser) Counts() (trained, heldOut, packs int) {
 	s := c.survey
 	if c.cfg.Train.Generates() {
 		p := c.Data.Prompts
-		return sample.Times(s.scale.Train, len(p.Train)), sample.Times(s.scale.HeldOut, len(p.HeldOut)), 0
+		return s.scale.Train.Times(len(p.Train)), s.scale.HeldOut.Times(len(p.HeldOut)), 0
 	}
-	return s.trained, sample.Times(s.scale.HeldOut, c.Data.HeldOut.Documents()), s.packs
+	return s.trained, s.scale.HeldOut.Times(c.Data.HeldOut.Documents()), s.packs
 }
 
 func describePrompts(d *data.Data, scale sample.Scale) string {
 	if scale.Sampled() {
-		return "about " + text.Count(sample.Total(scale, len(d.Prompts.Train), len(d.Prompts.HeldOut)), "prompt")
+		return "about " + text.Count(scale.Total(len(d.Prompts.Train), len(d.Prompts.HeldOut)), "prompt")
 	}
 	return text.Count(d.Stats.Documents, "prompt")
 }

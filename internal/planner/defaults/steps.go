@@ -89,7 +89,7 @@ func (c *Chooser) chooseExampleSteps(ctx context.Context, s survey) error {
 	default:
 		c.set("train.epochs", s.epochs(), "passes over the data; more tend to overfit")
 	}
-	if sample.Times(s.scale.HeldOut, c.Data.HeldOut.Documents()) > 1 && (t.EvalEvery > 0 || !c.fixed["train.eval_every"]) {
+	if s.scale.HeldOut.Times(c.Data.HeldOut.Documents()) > 1 && (t.EvalEvery > 0 || !c.fixed["train.eval_every"]) {
 		c.set("train.export_best", true, bestReason)
 	}
 	if t.ExamplesPerStep == 0 {
@@ -272,7 +272,7 @@ func (c *Chooser) limitPairs(s survey) survey {
 	t.Batch = batch
 	if sequences, limit := t.StepLimits(); limit > 0 {
 		c.Data.Train.LimitExamples(limit)
-		s.fixed.batch, s.packs = sequences, sample.Times(s.scale.Train, c.Data.Train.Packs())
+		s.fixed.batch, s.packs = sequences, s.scale.Train.Times(c.Data.Train.Packs())
 		c.Volume.TrainPacks = s.packs
 		s.length = c.fitPairs(t, s.length)
 	}
@@ -287,8 +287,8 @@ func (c *Chooser) summarize(s survey, steps int) {
 // chooseGRPOSteps sets the size and number of steps, and the evaluations.
 func (c *Chooser) chooseGRPOSteps(p *data.Prompts, scale sample.Scale) {
 	const updatesKey = "train.grpo.updates_per_rollout"
-	t, prompts := &c.cfg.Train, sample.Times(scale.Train, len(p.Train))
-	heldOut := sample.Times(scale.HeldOut, len(p.HeldOut))
+	t, prompts := &c.cfg.Train, scale.Train.Times(len(p.Train))
+	heldOut := scale.HeldOut.Times(len(p.HeldOut))
 	if c.fixed["train.grpo.prompts_per_step"] { // it is usually a recipe's, which is on-policy
 		c.set(updatesKey, 1, "each step samples its own replies; %d is faster on GPUs", updatesPerRollout)
 	}

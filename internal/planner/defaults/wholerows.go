@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/data/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
@@ -64,6 +63,6 @@ func (s *survey) fitWholeRows(lengths []int64, limit int) {
 		for _, n := range lengths {
 			pieces += (n + int64(length) - 1) / int64(length)
 		}
-		s.examples, s.own = true, float64(s.tokens)/float64(sample.Times(s.scale.Train, pieces))
+		s.examples, s.own = true, float64(s.tokens)/float64(s.scale.Train.Times(pieces))
 	}
 }

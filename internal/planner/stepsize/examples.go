@@ -62,7 +62,7 @@ func (e *Examples) measure(d *data.Data) packing {
 	}
 	return packing{
 		length: set.Length(), sharesPrefixes: set.SharesPrefixes(),
-		packs: sample.Times(e.scale.Train, set.Packs()), heldOutPacks: sample.Times(e.scale.HeldOut, d.HeldOut.Packs()),
+		packs: e.scale.Train.Times(set.Packs()), heldOutPacks: e.scale.HeldOut.Times(d.HeldOut.Packs()),
 		examples: examples / float64(set.Packs()), targets: float64(targets) / float64(sampled),
 		savedPerExample: float64(set.SavedTokens()) / examples,
 		fill:            float64(set.Tokens()-set.SavedTokens()) / float64(set.Packs()*set.Length()),

@@ -118,7 +118,7 @@ func (e *Examples) Choose(ctx context.Context, r Run) (Choice, error) {
 	if r.Omitted.Has(evalKey) && (s.heldOutPacks > 0 || t.ExportBest || t.Patience > 0) {
 		t.EvalEvery = EvalEvery(steps)
 	}
-	heldOut := sample.Times(e.scale.HeldOut, e.data.HeldOut.Documents())
+	heldOut := e.scale.HeldOut.Times(e.data.HeldOut.Documents())
 	if r.Omitted.Has(patienceKey) && t.EvalEvery > 0 && heldOut >= minPatienceExamples {
 		t.Patience = Patience(steps, s.packs/sequences, t.EvalEvery)
 	}

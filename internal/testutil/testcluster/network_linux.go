@@ -93,7 +93,7 @@ func (n *Network) Command(name string, args ...string) *exec.Cmd {
 
 // Listen opens a TCP listener on the bridge, for example at BridgeIP + ":0".
 func (n *Network) Listen(address string) (net.Listener, error) {
-	return inNetwork(n, func() (net.Listener, error) { return net.Listen("tcp", address) })
+	return n.inNetwork(func() (net.Listener, error) { return net.Listen("tcp", address) })
 }
 
 // DialContext connects from the bridge. The address must be numeric.
@@ -102,11 +102,11 @@ func (n *Network) DialContext(ctx context.Context, network, address string) (net
 	if host, _, _ := net.SplitHostPort(address); net.ParseIP(host) == nil {
 		return nil, fmt.Errorf("%q is not an IP address and port", address)
 	}
-	return inNetwork(n, func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, network, address) })
+	return n.inNetwork(func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, network, address) })
 }
 
 // inNetwork calls open on a thread that is in the network's namespace.
-func inNetwork[T any](n *Network, open func() (T, error)) (socket T, err error) {
+func (n *Network) inNetwork[T any](open func() (T, error)) (socket T, err error) {
 	inside, err := os.Open("/proc/" + n.holder.pid + "/ns/net")
 	if err != nil {
 		return socket, err
