@@ -50,7 +50,7 @@ func TestMeanRatesAveragesTwoMeasurements(t *testing.T) {
 }
 
 func TestGaugeUsesHigherBandwidthAndMeasuresBF16PeakOnlyForBF16(t *testing.T) {
-	m := fixedRateDevice{rates: rates{f32: 100, bf16: 200, bandwidth: 10}}
+	m := fixedRateDevice{f32: 100, bf16: 200, bandwidth: 10}
 	if got, want := (gauge{Limits: m, typ: device.F32}).all(), (rates{100, 100, 10}); got != want {
 		t.Errorf("f32: %v, want %v", got, want)
 	}

@@ -60,8 +60,7 @@ func TestEveryTensorFieldSaysItsAccess(t *testing.T) {
 	for _, op := range Ops() {
 		v := reflect.ValueOf(op).Elem()
 		fields := 0
-		for i := range v.NumField() {
-			f := v.Field(i)
+		for _, f := range v.Fields() {
 			switch f.Interface().(type) {
 			case Tensor:
 				f.Set(reflect.ValueOf(Tensor{Type: F32, Len: 1}))
@@ -202,8 +201,8 @@ func TestEveryCheckNamesOperationAndEveryMissingOperand(t *testing.T) {
 			t.Errorf("an empty %s is right", Name(op))
 			continue
 		}
-		lines := strings.Split(err.Error(), "\n")
-		for _, line := range lines {
+		lines := strings.SplitSeq(err.Error(), "\n")
+		for line := range lines {
 			if !strings.HasPrefix(line, Name(op)+": ") {
 				t.Errorf("%s: %q", Name(op), line)
 			}

@@ -147,7 +147,7 @@ func TestShardingConfigurationsMatchSingleRank(t *testing.T) {
 			testtier.EveryNth(t, i, 2)
 			got, history := trainedWithHistory(t, o, steps, sequences)
 			same(t, "the baseline with the same summation order", got, known.of(t, c.It.baseline(), steps, sequences))
-			one := variant{Options: Options{Model: o.Model, Type: o.Type, Optimizer: o.Optimizer}, ranks: 1, nodes: 1, micros: 1}
+			one := variant{Model: o.Model, Type: o.Type, Optimizer: o.Optimizer, ranks: 1, nodes: 1, micros: 1}
 			if o.Type == device.BF16 || o.Model.DeltaNet.Pattern != "" {
 				single, _ := one.options()
 				single.Seqs, single.MicroBatches = sequences, 0

@@ -1,5 +1,7 @@
 package fsdp
 
+import "slices"
+
 import "github.com/gofsdp/gofsdp/device"
 
 // The KV caches are pages of one pool. A page is the same rows of every attention block's keys and values,
@@ -64,7 +66,7 @@ func (t *pageTable) reset() {
 	}
 	clear(t.holders)
 	t.free = t.free[:0]
-	for page := len(t.holders) - 1; page >= 0; page-- {
+	for page := range slices.Backward(t.holders) {
 		t.free = append(t.free, int32(page*pageLen))
 	}
 }

@@ -35,7 +35,7 @@ func newScheduledRank(p *Plan, scripts []*conversation, mode int, waits func([]*
 
 // runInLockstep is runBatches for several ranks. A pass takes the time that seconds gives for its rows.
 func runInLockstep(t *testing.T, ranks []*scheduledRank, seconds func(rows int) float64) (passes int) {
-	for rounds := 0; rounds < 1e6; rounds++ {
+	for range int(1e6) {
 		pass := passFinished
 		for _, r := range ranks {
 			r.resumeParked()

@@ -69,8 +69,7 @@ func TestDeviceErrorNamesUnitAndOperation(t *testing.T) {
 	if err == nil || !strings.HasPrefix(err.Error(), want) {
 		t.Errorf("the error is %q, want one that begins with %q", err, want)
 	}
-	var r *opError
-	if !errors.As(err, &r) {
+	if _, ok := errors.AsType[*opError](err); !ok {
 		t.Error("the device's own error is lost")
 	}
 }

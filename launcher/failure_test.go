@@ -355,7 +355,7 @@ func TestSecondSignalKillsRunImmediately(t *testing.T) {
 }
 
 func TestMostSpecificFailureBecomesRootCause(t *testing.T) {
-	g := newGang(&Job{Settings: Settings{Deadline: deadline}, Nodes: 1, Ranks: 3}, control{}, nil)
+	g := newGang(&Job{Deadline: deadline, Nodes: 1, Ranks: 3}, control{}, nil)
 	for _, c := range []struct {
 		weight, rank, want int
 		what               string
@@ -384,7 +384,7 @@ func TestPeerLossDuringShutdownIsNotRootCause(t *testing.T) {
 		{exit.Hung, exit.Hung, "a hang is reported"},
 		{exit.Failure, exit.Failure, "the rank's own failure is reported"},
 	} {
-		g := newGang(&Job{Settings: Settings{Deadline: deadline}, Nodes: 1, Ranks: 2}, control{}, nil)
+		g := newGang(&Job{Deadline: deadline, Nodes: 1, Ranks: 2}, control{}, nil)
 		g.started = true
 		g.interrupt(Outcome{Code: exit.Terminated, Reason: "interrupted", Rank: -1})
 		g.done(0, &pb.Done{Code: exit.Interrupted})

@@ -104,8 +104,8 @@ func (s script) job(t testing.TB) Job {
 		t.Fatal(err)
 	}
 	job := Job{
-		Settings: Settings{Deadline: cmp.Or(s.Deadline, deadline), StartWithin: startWithin},
-		Run:      "test", Nodes: max(s.Nodes, 1), Ranks: 2, Mesh: "2x1", Config: config, Dir: s.Dir,
+		Deadline: cmp.Or(s.Deadline, deadline), StartWithin: startWithin,
+		Run: "test", Nodes: max(s.Nodes, 1), Ranks: 2, Mesh: "2x1", Config: config, Dir: s.Dir,
 		Placer: Local{Command: []string{os.Args[0], "agent"}, Stderr: os.Stderr},
 	}
 	if s.Missing {

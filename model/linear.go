@@ -37,7 +37,7 @@ type linear struct {
 }
 
 func newLinear(role Role, cut, module string, in, out int, bias bool) linear {
-	return linear{Linear: Linear{Name: module, Role: role, In: in, Out: out, Bias: bias, Quantize: true}, cut: cut}
+	return linear{Name: module, Role: role, In: in, Out: out, Bias: bias, Quantize: true, cut: cut}
 }
 
 func (l *linear) adapter(c *call) (m AdapterModule, ok bool) {

@@ -53,7 +53,7 @@ func newMixture(c Config, layer int) sublayer {
 }
 
 func newRouter(role Role, module string, in, out int) linear {
-	return linear{Linear: Linear{Name: module, Role: role, In: in, Out: out, Router: true}, cut: "moe.router"}
+	return linear{Name: module, Role: role, In: in, Out: out, Router: true, cut: "moe.router"}
 }
 
 func (m *mixture) describe() Sublayer {

@@ -160,7 +160,7 @@ func worker(ip string, gpus float64) node {
 var head = node{ID: "0", IP: "0", State: alive, Head: true, Total: resources{cpu: 4}}
 
 func newPlacer(nodes ...node) (*Placer, *fakeDashboard, launcher.Request) {
-	d := &fakeDashboard{clusterState: clusterState{nodes: nodes}}
+	d := &fakeDashboard{nodes: nodes}
 	p := &Placer{Client: &Client{HTTP: &http.Client{Transport: d}}, ID: "run", Entrypoint: "agent"}
 	return p, d, launcher.Request{Nodes: 2, RanksPerNode: 4, Environment: func(i int) []string { return []string{fmt.Sprint("JOIN=t=", i)} }}
 }

@@ -173,7 +173,7 @@ func TestRunQueuesBehindWaitingRun(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			p, d, r := newPlacer(worker("a", 4))
 			d.actors = []actor{{Resources: resources{runResourcePrefix + "other": 1}, State: "PENDING_CREATION"}}
-			d.jobs = []*fakeJob{{spec: JobSpec{ID: "other"}, jobDetails: jobDetails{Job: Job{Status: launcher}}}}
+			d.jobs = []*fakeJob{{spec: JobSpec{ID: "other"}, Status: launcher}}
 			got, _ := place(t, p, d, r, time.Minute)
 			if submits != (len(d.jobs) == 3) || submits == strings.Contains(got, "Ray job other is ahead") {
 				t.Errorf("with a %s launcher: %d jobs, %s", launcher, len(d.jobs), got)

@@ -153,7 +153,7 @@ func (k *checkpoints) add(shard *savedShard, ranks int) (whole savedShard, compl
 	others := k.shards[shard.Step]
 	if len(others)+1 < ranks {
 		// The rest is the same on all ranks, and can be megabytes.
-		k.shards[shard.Step] = append(others, &savedShard{Manifest: checkpoint.Manifest{Files: shard.Files}, Error: shard.Error})
+		k.shards[shard.Step] = append(others, &savedShard{Files: shard.Files, Error: shard.Error})
 		return whole, false
 	}
 	delete(k.shards, shard.Step)

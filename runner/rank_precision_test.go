@@ -49,9 +49,9 @@ func TestBF16IsSuggestedOnlyWhereFaster(t *testing.T) {
 		{"small model", func(r *run) { r.params = 3e6 }, ""},
 	} {
 		r := run{
-			ratedDevice: ratedDevice{info: device.Info{Threads: 2, BF16Native: true}, f32: 100e9, bf16: 200e9},
-			settings:    train.Settings{Precision: "f32"},
-			params:      135e6,
+			info: device.Info{Threads: 2, BF16Native: true}, f32: 100e9, bf16: 200e9,
+			settings: train.Settings{Precision: "f32"},
+			params:   135e6,
 		}
 		c.change(&r)
 		got := bf16Note(r.ratedDevice, r.settings, r.params)

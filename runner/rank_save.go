@@ -203,10 +203,11 @@ func (s *saver) save(sum train.Summary, async bool) error {
 	if async && s.staging == nil {
 		s.staging, _ = s.run.Engine.NewStateCopy() // without the memory, training waits for the write
 	}
-	saved := savedState{tensors: map[string][]float32{}, Manifest: checkpoint.Manifest{
-		Step: sum.Steps, Tokens: sum.Tokens, Examples: sum.Examples, FLOPs: sum.FLOPs, Seconds: sum.Seconds,
+	saved := savedState{
+		tensors: map[string][]float32{},
+		Step:    sum.Steps, Tokens: sum.Tokens, Examples: sum.Examples, FLOPs: sum.FLOPs, Seconds: sum.Seconds,
 		Metrics: map[string]float64{"loss": sum.Loss}, DataFingerprint: s.run.Data.Fingerprint,
-	}}
+	}
 	for _, c := range s.components() {
 		c.save(&saved)
 	}

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 
 // The simulator's timings mean nothing, so this checks only that both axes run at once without a fault.
 func TestRatesOnSimulatedMesh(t *testing.T) {
-	d := driver{Spec: Spec{Rounds: 1, Set: []string{"scaling.device=sim", "scaling.num_workers=4"}}, dir: t.TempDir(), out: t.Output()}
+	d := driver{Rounds: 1, Set: []string{"scaling.device=sim", "scaling.num_workers=4"}, dir: t.TempDir(), out: t.Output()}
 	cfg, _, err := d.load("run.name=rates", "run.processes.deadline=2m")
 	if err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func TestSharesTimesGatedDeltaNetAndExperts(t *testing.T) {
 			beside += len(table.Rows)
 		}
 	}
-	for _, name := range strings.Fields(`AttentionDecode CausalConv CausalConvBackward DeltaRule DeltaRuleBackward
+	for name := range strings.FieldsSeq(`AttentionDecode CausalConv CausalConvBackward DeltaRule DeltaRuleBackward
 		Route RouteBackward CombineRows GroupedMatMul ExpertSwiGLU ExpertSwiGLUBackward`) {
 		timed := func(row []any) bool { return strings.HasPrefix(row[0].(string), name+" ") && row[2].(float64) > 0 }
 		if !slices.ContainsFunc(rows, timed) {

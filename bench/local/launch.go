@@ -82,8 +82,8 @@ func (m *Machine) launch(ctx context.Context, meshes bench.Meshes, task rankTask
 	reported = make([][]bench.Sample, meshes.World())
 	var decodeErr error
 	outcome, err := launcher.Run(ctx, launcher.Job{
-		Settings: launcher.Settings{Deadline: rankTimeout, StartWithin: rankTimeout},
-		Run:      "bench", Nodes: 1, Ranks: meshes.World(), Mesh: meshes.String(), Config: text, Dir: dir,
+		Deadline: rankTimeout, StartWithin: rankTimeout,
+		Run: "bench", Nodes: 1, Ranks: meshes.World(), Mesh: meshes.String(), Config: text, Dir: dir,
 		Placer: launcher.Local{Command: []string{self, "bench", "agent"}, Stderr: m.Log}, Stdout: m.Log, Stderr: m.Log,
 		OnReport: func(rank int, kind, text string) {
 			var s bench.Sample

@@ -25,7 +25,7 @@ func synthetic(random *rand.Rand, ratios, rounds int, change float64) *Set {
 		if i == 0 {
 			x *= change
 		}
-		f := scenario.RatioFigure{Ratio: scenario.Ratio{Of: "gofsdp", Against: fmt.Sprintf("peer %d", i), By: scenario.BySpeed}}
+		f := scenario.RatioFigure{Of: "gofsdp", Against: fmt.Sprintf("peer %d", i), By: scenario.BySpeed}
 		for range rounds {
 			f.Pairs = append(f.Pairs, x*(1+0.02*random.NormFloat64()))
 		}
@@ -195,7 +195,7 @@ func TestCompareSkipsDifferentWorkloads(t *testing.T) {
 func TestCompareUsesOneSamplePerRoundNotPerStep(t *testing.T) {
 	older, newer := synthetic(rand.New(rand.NewPCG(1, 1)), 1, 2, 1), synthetic(rand.New(rand.NewPCG(1, 1)), 1, 2, 1)
 	for i, s := range []*Set{older, newer} {
-		f := scenario.ShareFigure{Share: scenario.Share{Of: "gofsdp"}}
+		f := scenario.ShareFigure{Of: "gofsdp"}
 		for round := range 2 {
 			for step := range 10 {
 				f.Values = append(f.Values, 0.8-0.1*float64(i)+0.01*float64(round)+0.001*float64(step))

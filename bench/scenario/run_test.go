@@ -347,7 +347,7 @@ func TestStartupTimeEndsAtFirstMatchingOutputLine(t *testing.T) {
 // waitForExit waits for the processes to exit, and fails the test if one is still running after a minute.
 func waitForExit(t *testing.T, pids string) {
 	t.Helper()
-	for _, pid := range strings.Fields(pids) {
+	for pid := range strings.FieldsSeq(pids) {
 		for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 			text, err := os.ReadFile("/proc/" + pid + "/stat")
 			if _, state, _ := strings.Cut(string(text), ") "); err != nil || strings.HasPrefix(state, "Z") {

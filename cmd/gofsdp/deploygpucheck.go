@@ -65,7 +65,7 @@ func (c *deployGPUCheckCommand) Run(a *app) error {
 			WorkerCPU: c.WorkerCPU, WorkerMemory: c.WorkerMemory, WorkerDisk: c.WorkerDisk, EFA: c.EFA,
 			HeadNodeSelector: c.HeadNodeSelector, WorkerNodeSelector: c.WorkerNodeSelector, Tolerations: c.Tolerations,
 		},
-		Kubeconfig: c.Kubeconfig, Context: c.Context, FetchOptions: rayjob.FetchOptions{Out: c.Out, Binary: c.Binary},
+		Kubeconfig: c.Kubeconfig, Context: c.Context, Out: c.Out, Binary: c.Binary,
 		Hardware: c.Hardware, GPUs: c.GPUs, Within: c.Within, Flags: c.flags(),
 	}, a.out, a.err)
 }

@@ -147,7 +147,7 @@ func (m *image) systemLibraries(files ...string) {
 		m.t.Fatalf("ldd: %v", err)
 	}
 	for line := range strings.Lines(string(text)) {
-		for _, word := range strings.Fields(line) {
+		for word := range strings.FieldsSeq(line) {
 			// The loader itself stands alone, the libraries behind an arrow. Those of the wheels are there.
 			if strings.HasPrefix(word, "/") && !strings.HasSuffix(word, ":") && !strings.Contains(word, "site-packages") {
 				if _, err := os.Stat(m.root + word); err != nil {

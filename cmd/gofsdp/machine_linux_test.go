@@ -52,7 +52,7 @@ func newMockMachine(t *testing.T, count int32, card mockCard) *mockMachine {
 		t.Skip("the search would find this machine's own libraries")
 	}
 	dir := t.TempDir()
-	m := &mockMachine{manualReader: manualReader{t: t, dir: dir}}
+	m := &mockMachine{t: t, dir: dir}
 	m.environment = append(slices.DeleteFunc(os.Environ(), machineVariable.MatchString), lazyConnections)
 	m.environment = append(m.environment, "HOME="+dir, "VIRTUAL_ENV="+dir+"/venv", "LD_LIBRARY_PATH="+dir+"/first:"+dir+"/second")
 	program, err := exec.LookPath("gofsdp")

@@ -148,8 +148,7 @@ func onlyCommand(args []string) kong.Option {
 // usageError says what is wrong with a command line, and where to look.
 func usageError(err error) string {
 	help := "gofsdp --help"
-	var parse *kong.ParseError
-	if errors.As(err, &parse) {
+	if parse, ok := errors.AsType[*kong.ParseError](err); ok {
 		if at := parse.Context.Command(); at != "" {
 			// Without the arguments, which stand there as <name>.
 			at, _, _ = strings.Cut(at, " <")

@@ -82,7 +82,7 @@ const qwen35Models = "Qwen/Qwen3.5-0.8B Qwen/Qwen3.5-2B Qwen/Qwen3.5-4B Qwen/Qwe
 
 func manualModels() map[string]model.Config {
 	all := map[string]model.Config{}
-	for _, name := range strings.Fields("Qwen/Qwen2.5-1.5B Qwen/Qwen2.5-1.5B-Instruct Qwen/Qwen3-8B HuggingFaceTB/SmolLM2-135M-Instruct " + qwen35Models + " " + qwen25VLModels) {
+	for name := range strings.FieldsSeq("Qwen/Qwen2.5-1.5B Qwen/Qwen2.5-1.5B-Instruct Qwen/Qwen3-8B HuggingFaceTB/SmolLM2-135M-Instruct " + qwen35Models + " " + qwen25VLModels) {
 		all[name], _ = model.Builtin(strings.TrimSuffix(strings.ToLower(path.Base(name)), "-instruct"))
 	}
 	c, _ := model.Builtin("smollm2-135m")
@@ -158,7 +158,7 @@ func (s *manualSite) newReader(t *testing.T) manualReader {
 		"train":                                              `{"text": "My card N is lost.", "intent": "card_N"}`,
 		"charts":                                             `{"imgname": "N.png", "total": "N"}`,
 	} {
-		for _, name := range strings.Fields(names) {
+		for name := range strings.FieldsSeq(names) {
 			r.write(name+".jsonl", manualRows(row))
 			for i := 0; i < manualRowCount && strings.Contains(row, ".png"); i++ {
 				r.write(fmt.Sprintf("%s/%d.png", path.Dir(name), i), string(hubmodel.PNG(4, 4, uint64(i))))

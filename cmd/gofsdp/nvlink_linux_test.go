@@ -22,7 +22,7 @@ func countingMachine(t *testing.T, card string, gpus int) *mockMachine {
 	dir := t.TempDir()
 	variables, err := exec.Command("../../cuda/testdata/machine/build", dir, card, fmt.Sprint(gpus)).Output()
 	mustSucceed(t, err)
-	m := &mockMachine{manualReader: manualReader{t: t, dir: dir}}
+	m := &mockMachine{t: t, dir: dir}
 	m.environment = slices.Concat(slices.DeleteFunc(os.Environ(), machineVariable.MatchString), strings.Fields(string(variables)))
 	m.environment = append(m.environment, lazyConnections) // the mock connects at once in any case
 	return m

@@ -111,7 +111,7 @@ type tinyJob struct {
 }
 
 func newTinyJob(t *testing.T, job jobChoice, bases *twinBases) *tinyJob {
-	r := &tinyJob{jobChoice: job, twinRun: twinRun{manualReader: isolatedReader(t, t.TempDir()), twin: twin{Start: job["start"]}}}
+	r := &tinyJob{jobChoice: job, manualReader: isolatedReader(t, t.TempDir()), Start: job["start"]}
 	r.env = append(r.env, "PATH="+pathWithPython())
 	r.base = bases.get(t, job.baseModel())
 	r.model = r.provideModel(r.base)

@@ -155,7 +155,7 @@ func children(of []int) (pids []int) {
 		tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
 		for _, file := range tasks {
 			text, _ := os.ReadFile(file) // of a thread that has ended: none
-			for _, f := range strings.Fields(string(text)) {
+			for f := range strings.FieldsSeq(string(text)) {
 				n, _ := strconv.Atoi(f)
 				pids = append(pids, n)
 			}

@@ -155,8 +155,7 @@ func TestKernelArgumentStructsMatchInGoAndCUDA(t *testing.T) {
 			continue
 		}
 		var inGo []string
-		for i := range k.Args.NumField() {
-			f := k.Args.Field(i)
+		for f := range k.Args.Fields() {
 			typ := f.Type.Kind().String()
 			if f.Type.Kind() == reflect.Array {
 				typ = fmt.Sprintf("%s[%d]", f.Type.Elem().Kind(), f.Type.Len())
@@ -179,7 +178,7 @@ func fieldsOf(source, name string) ([]string, error) {
 		}
 	}
 	var fields []string
-	for _, l := range strings.Split(body, "\n") {
+	for l := range strings.SplitSeq(body, "\n") {
 		if l = strings.TrimSpace(l); l == "" || strings.HasPrefix(l, "//") {
 			continue
 		}
@@ -187,7 +186,7 @@ func fieldsOf(source, name string) ([]string, error) {
 		if decl == nil {
 			return nil, fmt.Errorf("this test cannot parse %q", l)
 		}
-		for _, d := range strings.Split(decl[3], ",") {
+		for d := range strings.SplitSeq(decl[3], ",") {
 			f := fieldOf.FindStringSubmatch(strings.TrimSpace(d))
 			if f == nil {
 				return nil, fmt.Errorf("this test cannot parse %q", l)

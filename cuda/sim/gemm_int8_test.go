@@ -8,7 +8,6 @@ import (
 	"unsafe"
 
 	"github.com/gofsdp/gofsdp/cuda/sim"
-	"github.com/gofsdp/gofsdp/cuda/sim/calls"
 )
 
 // Values of cudaDataType and cublasComputeType_t.
@@ -27,9 +26,10 @@ var validIntegers = integerProblem{
 }
 
 func (r *blasRig) describeIntegers(p integerProblem) *fused {
-	x := &fused{preference: r.newPreference(), LtGemm: calls.LtGemm{
-		Alpha: unsafe.Pointer(new(int32(1))), Beta: scalar(0), Workspace: r.workspace, Bytes: workspaceSize, Stream: r.stream,
-	}}
+	x := &fused{
+		preference: r.newPreference(),
+		Alpha:      unsafe.Pointer(new(int32(1))), Beta: scalar(0), Workspace: r.workspace, Bytes: workspaceSize, Stream: r.stream,
+	}
 	x.of.Operation = r.operation(p.compute, p.scale)
 	set(r, x.of.Operation, opTransA, p.transA)
 	set(r, x.of.Operation, opTransB, p.transB)

@@ -86,8 +86,8 @@ func (s *stream) end() (*graph, error) {
 	for _, i := range s.front {
 		reached[i] = true
 	}
-	for i := len(g.nodes) - 1; i >= 0; i-- {
-		for _, before := range g.nodes[i].after {
+	for i, n := range slices.Backward(g.nodes) {
+		for _, before := range n.after {
 			reached[before] = reached[before] || reached[i]
 		}
 	}

@@ -59,9 +59,9 @@ func (r *blasRig) newPreference() (h uintptr) {
 // does.
 func (r *blasRig) biased(g calls.Gemm, bias uint64) *fused {
 	r.Helper()
-	x := &fused{LtGemm: calls.LtGemm{
+	x := &fused{
 		Alpha: g.Alpha, Beta: g.Beta, A: g.A, B: g.B, C: g.C, D: g.C, Workspace: r.workspace, Bytes: workspaceSize, Stream: r.stream,
-	}}
+	}
 	x.of.Operation, x.preference = r.operation(g.Compute, cudaF32), r.newPreference()
 	set(r, x.of.Operation, opTransA, int32(g.TransA))
 	set(r, x.of.Operation, opTransB, int32(g.TransB))

@@ -188,7 +188,6 @@ func inNCCL(call string, f func(m *Machine) error) NCCLResult {
 	defer m.mu.Unlock()
 	m.count(call)
 	err := f(m)
-	var r *ncclRefusal
 	switch {
 	case err == nil:
 		return NCCLSuccess
@@ -197,7 +196,7 @@ func inNCCL(call string, f func(m *Machine) error) NCCLResult {
 	}
 	m.refuse(call, err)
 	m.nccl.last = err.Error()
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*ncclRefusal](err); ok {
 		return r.result
 	}
 	return NCCLUnhandledCudaError // the error came from the simulated driver

@@ -157,10 +157,10 @@ func (f *scanReader) eachRow(ctx context.Context, images *ImageTable, visit func
 }
 
 func (r *heldOutRow) document(images *ImageTable) *document {
-	d := &document{Document: rowdecode.Document{
+	d := &document{
 		Row: r.Position.EmptyRow(), Kind: r.Kind, Prompt: r.Prompt, Text: r.Text, Chat: chat.DecodeConversation(r.Chat),
 		Observation: r.Observation, Implicit: r.Implicit, GeneratedChat: r.GeneratedChat, Episode: r.Episode, Tokens: r.Tokens,
-	}}
+	}
 	for _, hash := range r.Images {
 		f := images.numberedByHash(hash)
 		if f == nil {

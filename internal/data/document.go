@@ -41,7 +41,7 @@ type document struct {
 
 // rowDocument returns the document that a row is decoded into.
 func rowDocument(f *file, row rows.Row) document {
-	return document{Document: rowdecode.Document{Row: row}, file: f}
+	return document{Row: row, file: f}
 }
 
 // rejectedSide returns the rejected example of a pair. It shares its messages with d.

@@ -50,7 +50,7 @@ func TestFolderSelection(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(c.files, ":", c.path, ":", c.validation, ":", c.task), func(t *testing.T) {
 			files := map[string]string{}
-			for _, name := range strings.Fields(c.files) {
+			for name := range strings.FieldsSeq(c.files) {
 				base := name[strings.LastIndex(name, "/")+1:]
 				files[name] = map[string]string{"README.md": testCard, ".huggingface.yaml": strings.Trim(testCard, "-\n"), "state.json": state, "dataset_dict.json": `{"splits": ["train", "test"]}`}[base]
 			}

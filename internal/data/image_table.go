@@ -279,7 +279,7 @@ func (t *ImageTable) add(digest imageDigest, path string, content []byte) (f *im
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if f = t.byHash[hash]; f == nil {
-		f = &imageFile{Image: Image{Path: path, Hash: hash, Width: digest.width, Height: digest.height}}
+		f = &imageFile{Path: path, Hash: hash, Width: digest.width, Height: digest.height}
 		if f.Rows, f.Columns, err = p.Grid(f.Width, f.Height); err != nil {
 			return nil, err
 		}

@@ -61,8 +61,8 @@ func specialTokens(e documentEncoder) (special bitset) {
 func findGroups(d *Dataset, maxNesting int, special bitset) grouping {
 	n := len(d.docs)
 	f := groupFinder{
-		grouping: grouping{groups: []prefixGroup{{parent: -1}}, group: make([]int32, n), rows: make([]int32, 0, n)},
-		set:      d, special: special, shareable: make([]int32, 0, n), indexMask: 1<<bits.Len(uint(n)) - 1,
+		groups: []prefixGroup{{parent: -1}}, group: make([]int32, n), rows: make([]int32, 0, n),
+		set: d, special: special, shareable: make([]int32, 0, n), indexMask: 1<<bits.Len(uint(n)) - 1,
 	}
 	keys := make([]uint64, 0, n)
 	for doc, e := range d.file.entries(d.docs) {

@@ -244,7 +244,7 @@ func TestOutlinedPromptsEqualRenderedOnes(t *testing.T) {
 }
 
 func TestPromptIdentityIsThatOfEarlierReleases(t *testing.T) {
-	p := Prompt{Question: Question{PromptIDs: []int32{0, 17, 1 << 30}, Answer: "é\"\n\x00\U0001FAE9", Row: `{"a": [1, " b"]}`}}
+	p := Prompt{PromptIDs: []int32{0, 17, 1 << 30}, Answer: "é\"\n\x00\U0001FAE9", Row: `{"a": [1, " b"]}`}
 	if got, want := string(p.appendIdentity(nil)), `[0 17 1073741824] "é\"\n\x00\U0001fae9" {"a":[1," b"]}`+"\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

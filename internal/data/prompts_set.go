@@ -146,7 +146,7 @@ func (r *promptSet) open(t *tokenizer.Tokenizer) (*Data, error) {
 	}
 	r.rows = nil                  // saves memory
 	endOfText, _ := t.EndOfText() // only pads
-	file := &tokenFile{header: header{endOfText: uint32(max(endOfText, 0))}}
+	file := &tokenFile{endOfText: uint32(max(endOfText, 0))}
 	d := &Data{Prompts: prompts, Images: r.images, Stats: r.stats, file: file}
 	d.Train = &Dataset{file: file, length: r.settings.SequenceLength}
 	d.HeldOut = &Dataset{file: file, length: r.settings.SequenceLength}

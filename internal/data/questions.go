@@ -115,7 +115,7 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 		if yieldsBadRows {
 			c.onBadRow = func(row rows.Row, err error) bool {
 				bad, _ := errors.AsType[*rows.BadRowError](err)
-				return yield(Prompt{Question: Question{Where: bad.Where, Row: cmp.Or(row.JSON(), "null")}}, err)
+				return yield(Prompt{Where: bad.Where, Row: cmp.Or(row.JSON(), "null")}, err)
 			}
 		}
 		var probe skipProbe

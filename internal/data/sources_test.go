@@ -2,6 +2,7 @@ package data
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -26,9 +27,7 @@ func mixSettings(t *testing.T, more map[string]string, sources ...Source) Settin
 		"qa.csv":      "q,a\n" + numbered("q%02d,no", 30),
 		"book.txt":    numbered("line %03d", 100),
 	}
-	for name, content := range more {
-		files[name] = content
-	}
+	maps.Copy(files, more)
 	t.Chdir(writeFiles(t, files))
 	return Settings{Sources: sources, SequenceLength: 64, Tokenizer: TokenizerModel, CacheDir: t.TempDir()}
 }

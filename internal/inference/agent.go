@@ -138,8 +138,8 @@ func chatPrompt(template *chat.Template, messages []chat.Message, ids []int32, i
 		Messages: append(slices.Clip(messages), chat.Message{Role: chat.Assistant}),
 	}, chat.Style{})
 	return &data.Prompt{
-		Question: data.Question{Where: toolchat.SinglePrompt, Row: "{}", Chat: true, PromptIDs: ids, Images: images, Conversation: q.History},
-		Input:    chat.MessagesJSON(messages),
+		Where: toolchat.SinglePrompt, Row: "{}", Chat: true, PromptIDs: ids, Images: images, Conversation: q.History,
+		Input: chat.MessagesJSON(messages),
 	}, exit.User(err)
 }
 
@@ -159,7 +159,7 @@ func (a *agent) stream(
 		{Prompt: p, MaxTokens: maxTokens, Seed: seed, ResetSeed: seed},
 	}))
 	if len(episodes) == 0 {
-		return &episode.Episode{Reply: decode.Reply{Finish: decode.Complete}}, err
+		return &episode.Episode{Finish: decode.Complete}, err
 	}
 	return &episodes[0], cmp.Or(err, episodes[0].Err())
 }

@@ -111,7 +111,7 @@ func (calls imageCalls) waits(t *testing.T, gpuSeconds float64) (first, later ti
 	used, _ := calls.count()
 	firstUse := slices.IndexFunc(calls, func(c imageCall) bool { return c.used != 0 })
 	synctest.Test(t, func(t *testing.T) {
-		source := imagefeed.NewSource(photoTable{make(chan struct{}, 10)}, &fsdp.Plan{Options: fsdp.Options{GPU: true}})
+		source := imagefeed.NewSource(photoTable{make(chan struct{}, 10)}, &fsdp.Plan{GPU: true})
 		defer source.Close()
 		for i, c := range calls {
 			if c.used == 0 {

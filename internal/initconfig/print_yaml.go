@@ -3,6 +3,7 @@ package initconfig
 import (
 	"fmt"
 	"iter"
+	"maps"
 	"strconv"
 	"strings"
 
@@ -18,10 +19,7 @@ const commentColumn = 26
 
 // formatYAML returns the keys that have a reason or differ from their defaults, one per line.
 func formatYAML(dr *draft) []byte {
-	defaults := map[string]string{}
-	for key, line := range keyLines(config.Bind(new(config.Config))) {
-		defaults[key] = line
-	}
+	defaults := maps.Collect(keyLines(config.Bind(new(config.Config))))
 	written := map[string]bool{} // keys and their sections
 	for key, line := range keyLines(dr.binding) {
 		for wanted := dr.reasons[key] != "" || line != defaults[key]; wanted && key != ""; key = key[:max(0, strings.LastIndex(key, "."))] {

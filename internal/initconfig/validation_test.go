@@ -8,7 +8,7 @@ import (
 func TestValidationFileNote(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", chatML)
-	for _, name := range strings.Fields(`a/train.jsonl a/valid.jsonl a/test.jsonl b/ships_train.jsonl b/piers_dev.jsonl b/ships_test.jsonl
+	for name := range strings.FieldsSeq(`a/train.jsonl a/valid.jsonl a/test.jsonl b/ships_train.jsonl b/piers_dev.jsonl b/ships_test.jsonl
 		c/train-v1.1.jsonl c/dev-v1.1.jsonl c/dev-v2.0.jsonl d/ships.jsonl d/val.jsonl e/ships.jsonl e/piers_val.jsonl e/dev.txt`) {
 		writeFile(t, name, repeatRow(chatRow, 10))
 	}

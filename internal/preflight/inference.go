@@ -81,7 +81,7 @@ func estimateInference(
 		return e, err
 	}
 	explicit := inference.ExplicitKeys(sources)
-	p := &inferencePlanner{Inference: autoplan.Inference{Problem: r.problem, FixedBatch: slices.Contains(explicit, autoplan.BatchKey)}}
+	p := &inferencePlanner{Problem: r.problem, FixedBatch: slices.Contains(explicit, autoplan.BatchKey)}
 	job := inference.Job{
 		Config: cfg, Explicit: explicit, Rows: cfg.Data, Log: func(string, ...any) {}, Send: func(inference.Output) error { return nil },
 		Model: inference.Model{

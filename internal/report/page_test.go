@@ -59,7 +59,7 @@ func pageWithMarkup(t *testing.T) (page []byte, texts []string) {
 			},
 			Calls: &record.CallScore{Expected: 9, Correct: 6, Missing: 3},
 		}
-		f.Task.Before = &record.TaskScore{TaskDetails: record.TaskDetails{Calls: &record.CallScore{Expected: 9, Missing: 9}}}
+		f.Task.Before = &record.TaskScore{Calls: &record.CallScore{Expected: 9, Missing: 9}}
 		f.Data.Sources = []record.DataSource{
 			{Name: name("source"), HeldOutTokens: 50, HeldOutLossBefore: new(1.5), HeldOutLoss: new(2.0)},
 			{Name: "small"},

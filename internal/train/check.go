@@ -96,7 +96,7 @@ func newRun(w Work, m openedModel, info device.Info) *Run {
 	}
 	r := &Run{
 		Work: w, Model: m.source, info: info, weights: m.weights, newTokens: m.resolved.newTokens,
-		adapterRun: adapterRun{initial: m.resolved.initial, baseModel: m.resolved.base},
+		initial: m.resolved.initial, baseModel: m.resolved.base,
 	}
 	if m.weights != nil {
 		r.layout = m.weights.Layout()

@@ -68,7 +68,7 @@ func newExampleMeansSource(j *Job) (batchSource, error) {
 	if !j.Train.HasExamples() {
 		return nil, errors.New("train.loss_mean: plain text has no examples; remove the key, or set data.whole_rows")
 	}
-	loss := &exampleMeans{supervised: supervised{set: j.Train}}
+	loss := &exampleMeans{set: j.Train}
 	source, err := newDatasetSource(j, loss)
 	if err == nil {
 		loss.targets, loss.weights = source.buffer.Targets, make([]float32, len(source.buffer.Targets))

@@ -11,7 +11,7 @@ import (
 func TestTraceSharesFollowPurposeNotStream(t *testing.T) {
 	at := func(second int64) time.Time { return time.Unix(second, 0) }
 	op := func(cut, group string, from, to int64, after ...fsdp.TracedRef) fsdp.TracedOp {
-		return fsdp.TracedOp{FlightOp: fsdp.FlightOp{Cut: cut, Group: group, Queued: at(0), Begun: at(from), Ended: at(to)}, After: after}
+		return fsdp.TracedOp{Cut: cut, Group: group, Queued: at(0), Begun: at(from), Ended: at(to), After: after}
 	}
 	p := part{streams: []fsdp.TracedStream{
 		{Name: "compute", Ops: []fsdp.TracedOp{op("embed.shards", "within", 0, 1), op("embed.rows", "", 3, 6, fsdp.TracedRef{Stream: 1})}},

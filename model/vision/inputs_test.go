@@ -5,13 +5,12 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/model"
 )
 
 // Frequencies in bf16 would put the angles of a large image's last patches off by up to 0.1.
 func TestRoPEKeepsFP32InBF16(t *testing.T) {
 	const positions, quarter = 256, 18
-	tower := Tower{Vision: model.Vision{Hidden: 1152, Heads: 16, MergeSize: 2, RopeTheta: 10000}, Type: device.BF16}
+	tower := Tower{Hidden: 1152, Heads: 16, MergeSize: 2, RopeTheta: 10000, Type: device.BF16}
 	var in Inputs
 	for _, field := range tower.Fields(&in, 1) {
 		if (field.Tensor == &in.Cos || field.Tensor == &in.Sin) && field.Type != device.F32 {

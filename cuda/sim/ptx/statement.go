@@ -72,7 +72,7 @@ func (p *parser) statement(b *body) error {
 		}
 		return p.errorf("%s is not supported in a kernel", p.tok.text)
 	}
-	s := statement{position: position{line: p.tok.line, loc: p.loc}, scope: p.scope}
+	s := statement{line: p.tok.line, loc: p.loc, scope: p.scope}
 	start := p.tok.start
 	if p.is("@") {
 		if err := p.advance(); err != nil {

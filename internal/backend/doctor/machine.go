@@ -152,8 +152,7 @@ func (s Sources) read(path string) (string, error) {
 
 // withPath replaces the path in an fs.PathError, so that messages do not include Sources.Root.
 func withPath(path string, err error) error {
-	var pathErr *fs.PathError
-	if errors.As(err, &pathErr) {
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		return fmt.Errorf("%s: %w", path, pathErr.Err)
 	}
 	return err

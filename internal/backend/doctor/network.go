@@ -208,7 +208,7 @@ func wantedPlugins(value string) (names []string) {
 	if value == "" {
 		return []string{"libnccl-net.so"}
 	}
-	for _, name := range strings.Split(value, ",") {
+	for name := range strings.SplitSeq(value, ",") {
 		switch {
 		case name == "none" || name == "STATIC_PLUGIN":
 		case strings.Contains(name, "/") || strings.HasPrefix(name, "lib") && strings.HasSuffix(name, ".so"):

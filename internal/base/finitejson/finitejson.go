@@ -42,8 +42,8 @@ func cleanCopy(v reflect.Value) reflect.Value {
 func clean(v reflect.Value) {
 	switch kind := v.Kind(); {
 	case kind == reflect.Struct: // an unexported one may be embedded, and have exported fields
-		for i := range v.NumField() {
-			clean(v.Field(i))
+		for _, field := range v.Fields() {
+			clean(field)
 		}
 	case !v.CanSet() || v.IsZero():
 	case isNotFinite(v):

@@ -175,8 +175,8 @@ func (s *session) createDependents(ctx context.Context, m *manifest) error {
 	if s.job.hasProxy() && s.job.Annotations[creatorAnnotation] != "" {
 		source := deploy.TokenSource(s.job.Spec.RayClusterSpec.HeadGroupSpec.Template.Spec)
 		secret := corev1.Secret{
-			ObjectMeta: metav1.ObjectMeta{Name: source.Name, OwnerReferences: []metav1.OwnerReference{s.job.asOwner()}},
-			Data:       map[string][]byte{source.Key: []byte(rand.Text())},
+			Name: source.Name, OwnerReferences: []metav1.OwnerReference{s.job.asOwner()},
+			Data: map[string][]byte{source.Key: []byte(rand.Text())},
 		}
 		if err := s.kube.Create(ctx, kube.Secrets, secret, false); err != nil && kube.StatusCode(err) != http.StatusConflict {
 			return fmt.Errorf("creating the Secret %s: %w", source.Name, err)

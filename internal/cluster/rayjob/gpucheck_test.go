@@ -41,7 +41,7 @@ func newCheckUser(t *testing.T, script string) *checkUser {
 	check(t, os.WriteFile(program, []byte("#!/bin/sh\n[ $1 = doctor ] && exec echo 4 GPUs\n"+script), 0o755))
 	var log strings.Builder
 	code := exit.Code(t.Context(), checkreport.Collect(t.Context(), program, nil, time.Minute, &log))
-	u.end = (fakeJob{Job: ray.Job{Status: ray.Failed, ExitCode: &code}, log: log.String()})
+	u.end = (fakeJob{Status: ray.Failed, ExitCode: &code, log: log.String()})
 	if code == 0 {
 		u.end.Status = ray.Succeeded
 	}
@@ -69,7 +69,7 @@ func (u *checkUser) serveCheck(w http.ResponseWriter, r *http.Request) {
 	if spec.GPUs != 4 || !strings.HasSuffix(spec.Entrypoint, "gpu-check collect --within=1m0s") {
 		u.t.Errorf("submitted %+v", spec)
 	}
-	steps, rayJob := 0, &fakeJob{Job: ray.Job{Status: ray.Running}, log: u.end.log[:len(u.end.log)-3]}
+	steps, rayJob := 0, &fakeJob{Status: ray.Running, log: u.end.log[:len(u.end.log)-3]}
 	rayJob.step = func() {
 		if steps++; steps == 4 {
 			rayJob.Job, rayJob.log = u.end.Job, u.end.log

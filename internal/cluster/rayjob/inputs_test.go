@@ -50,12 +50,12 @@ func TestUploadSizeAndDisksUseOneList(t *testing.T) {
 		}
 	}
 	want := observe()
-	for _, name := range strings.Fields("base/LICENSE base/config.json base/model.safetensors tuned/adapter_model.safetensors set/a.jsonl") {
+	for name := range strings.FieldsSeq("base/LICENSE base/config.json base/model.safetensors tuned/adapter_model.safetensors set/a.jsonl") {
 		if !strings.Contains(want.files, name) {
 			t.Errorf("%s is not among %s", name, want.files)
 		}
 	}
-	for _, name := range strings.Fields(`base/onnx/model.onnx base/consolidated.safetensors base/pytorch_model.bin
+	for name := range strings.FieldsSeq(`base/onnx/model.onnx base/consolidated.safetensors base/pytorch_model.bin
 		tuned/checkpoint-500/adapter_model.safetensors tuned/optimizer.pt set/raw.tar set/old/b.jsonl`) {
 		writeSparse(t, name, 40<<30)
 	}

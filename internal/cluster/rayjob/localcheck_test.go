@@ -63,7 +63,7 @@ func enterAdapterProject(t *testing.T) (writeAdapter func(dir, base string), _ *
 func localRequest(t *testing.T, settings string) Request {
 	r := Request{
 		Config: new(config.Config), Render: deploy.Options{Name: jobName, Image: "image:1"},
-		FetchOptions: FetchOptions{Out: t.TempDir(), Binary: "gofsdp"},
+		Out: t.TempDir(), Binary: "gofsdp",
 	}
 	r.Binding = config.Bind(r.Config)
 	r.Binding.Load("run.yaml", []byte(`

@@ -33,7 +33,7 @@ func check(t *testing.T, err error) {
 }
 
 func request(t *testing.T, o deploy.Options, settings ...string) Request {
-	r := Request{Config: new(config.Config), Render: o, FetchOptions: FetchOptions{Out: t.TempDir()}}
+	r := Request{Config: new(config.Config), Render: o, Out: t.TempDir()}
 	r.Render.Name, r.Binding = "gofsdp-bot", config.Bind(r.Config)
 	r.Binding.Load("run.yaml", []byte("model: tiny\ndata: {path: [random], sequence_length: 16}\ntrain: {steps: 3, batch: 8, weights: fresh}"))
 	for _, s := range settings {
@@ -148,7 +148,7 @@ func TestVerdictHasTheRunsExitCode(t *testing.T) {
 		exit.Lost:        {Reason: rayv1.AppFailed, Message: "Ray head pod not found."},
 		exit.Terminated:  {JobStatus: rayv1.JobStatusStopped},
 	} {
-		j := &job{RayJob: rayv1.RayJob{Status: status}}
+		j := &job{Status: status}
 		if got := exit.Code(t.Context(), j.verdict()); got != want {
 			t.Errorf("%+v: got %d, want %d", status, got, want)
 		}

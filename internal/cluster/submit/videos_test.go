@@ -30,7 +30,7 @@ func writeVideoRows(t *testing.T) {
 	}
 	writeFile(t, "w/parts.jsonl", []byte(`{"messages": [{"role": "user", "content": [{"type": "video", "video": "clips/b.clip"}]},`+
 		` {"role": "assistant", "content": "A"}]}`))
-	for _, name := range strings.Fields(clipNames) {
+	for name := range strings.FieldsSeq(clipNames) {
 		writeFile(t, "w/clips/"+name, nil)
 	}
 }

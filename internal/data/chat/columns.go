@@ -48,9 +48,9 @@ func AppendColumns(dst Columns, row rows.Row) Columns {
 
 // Get returns a column's value. The last of duplicate keys wins, as in Python.
 func (cs Columns) Get(name string) gjson.Result {
-	for i := len(cs) - 1; i >= 0; i-- {
-		if cs[i].Name == name {
-			return cs[i].Value
+	for _, c := range slices.Backward(cs) {
+		if c.Name == name {
+			return c.Value
 		}
 	}
 	return gjson.Result{}

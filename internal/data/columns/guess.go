@@ -150,7 +150,7 @@ func (t *Table) guessItems(given Names, each Each, rewards bool) Guess {
 }
 
 func (t *Table) guess(given Names, rewards bool) Guess {
-	g := &guesser{Guess: Guess{Names: given, Sure: true}, table: t}
+	g := &guesser{Names: given, Sure: true, table: t}
 	g.free = slices.DeleteFunc(slices.Clone(t.columns), func(c *column) bool {
 		isGiven := func(path string) bool { return strings.HasPrefix(c.path+".", path+".") }
 		return len(c.filled) == 0 || c.parent.isMetadata() || slices.ContainsFunc(given.Columns(), isGiven)

@@ -130,7 +130,7 @@ func (t *Table) Map(n Names, use Use) Mapping {
 			verdicts[verdictText(Get(row, n.Preference))]++
 		}
 	}
-	m := &mapper{Mapping: Mapping{Each: t.each.String(), Image: n.Image}, Use: use, table: t, hasAnswer: answers != nil}
+	m := &mapper{Each: t.each.String(), Image: n.Image, Use: use, table: t, hasAnswer: answers != nil}
 	m.chooseOptions(candidates, n.Answer())
 	m.Prompt = m.promptTemplate(n.Instruction, prompt)
 	switch {

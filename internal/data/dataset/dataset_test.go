@@ -10,7 +10,7 @@ import (
 // folderOf returns a folder with the given names and, in pairs, further files and their text.
 func folderOf(names string, files ...string) Folder {
 	all := map[string]string{}
-	for _, name := range strings.Fields(names) {
+	for name := range strings.FieldsSeq(names) {
 		all[name] = ""
 	}
 	for pair := range slices.Chunk(files, 2) {

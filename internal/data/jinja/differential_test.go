@@ -160,7 +160,7 @@ func TestModelTemplatesMatchJinja2(t *testing.T) {
 // TestModelTemplatesKeepCacheKeys covers the templates that earlier releases were tested with.
 func TestModelTemplatesKeepCacheKeys(t *testing.T) {
 	dir := requireEnv(t, "GOFSDP_CHAT_TEMPLATES")
-	for _, name := range strings.Fields("qwen2 qwen2_5 qwen2_5_base qwen3 qwen3_v2 qwen3_instruct_2507 qwen3_thinking_2507 smollm2 llama3 llama3_1 llama3_2") {
+	for name := range strings.FieldsSeq("qwen2 qwen2_5 qwen2_5_base qwen3 qwen3_v2 qwen3_instruct_2507 qwen3_thinking_2507 smollm2 llama3 llama3_1 llama3_2") {
 		if must(Compile(string(must(os.ReadFile(filepath.Join(dir, name+".jinja")))))).Corrected() {
 			t.Errorf("%s is reported as corrected", name)
 		}

@@ -53,7 +53,7 @@ func compile(source string, row bool, filters map[string]*builtin) (_ *Template,
 		extraFilters: filters,
 		usedFilters:  map[string]bool{},
 	}
-	p := &parser{Template: t, lexer: lexer{source: source, line: 1}}
+	p := &parser{Template: t, source: source, line: 1}
 	defer t.recoverTo(&err, &p.line)
 	p.tokenize()
 	p.parseTemplate()

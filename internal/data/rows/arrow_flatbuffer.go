@@ -2,6 +2,7 @@ package rows
 
 import (
 	"errors"
+	"slices"
 
 	flatbuffers "github.com/google/flatbuffers/go"
 )
@@ -127,8 +128,8 @@ func (b fbBuilder) reference(t fbTable) flatbuffers.UOffsetT {
 // words builds a vector whose elements are width 64-bit integers each.
 func (b fbBuilder) words(values []int64, width int) flatbuffers.UOffsetT {
 	b.StartVector(8*width, len(values)/width, 8)
-	for i := len(values) - 1; i >= 0; i-- {
-		b.PrependInt64(values[i])
+	for _, value := range slices.Backward(values) {
+		b.PrependInt64(value)
 	}
 	return b.EndVector(len(values) / width)
 }

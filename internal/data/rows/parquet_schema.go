@@ -125,7 +125,7 @@ func (b *nodeBuilder) value(f *parquetField, hint arrow.Field, at levels, inStru
 	if (isList || isMap) && len(f.children) == 1 && f.children[0].repeated() {
 		return b.collection(f, isMap, childHint(hint, 0), at, inStruct)
 	}
-	n := &parquetNode{scalar: scalar{Type: &Type{Kind: Struct, Name: "struct"}}, at: at}
+	n := &parquetNode{Type: &Type{Kind: Struct, Name: "struct"}, at: at}
 	for i, child := range f.children {
 		n.children = append(n.children, b.field(child, childHint(hint, i), at, true))
 		n.Fields = append(n.Fields, Field{child.Name, n.children[i].Type})

@@ -146,7 +146,7 @@ func (s *Sampler) stream(d Dataset, chosen Sample, strides map[int]int64) error 
 			}
 			return meteredReader{s.ctx, f.Path, contents, meter}
 		}
-		chosen[i] = rows.FoundParts{Parts: rows.Parts{Extract: x}, Covered: max(f.Size/stride, 1)}
+		chosen[i] = rows.FoundParts{Extract: x, Covered: max(f.Size/stride, 1)}
 	}
 	return nil
 }

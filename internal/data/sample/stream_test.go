@@ -52,8 +52,8 @@ func TestSampleOfSortedShards(t *testing.T) {
 	d := Dataset{Cache: func(path string) (string, string, error) { return cache, path, nil }}
 	for i := range shards {
 		d.Files = append(d.Files, File{
-			Source: rows.Source{Path: fmt.Sprint(i, ".csv"), Remote: io.NewSectionReader(strings.NewReader(content), 0, size)},
-			Size:   size,
+			Path: fmt.Sprint(i, ".csv"), Remote: io.NewSectionReader(strings.NewReader(content), 0, size),
+			Size: size,
 		})
 	}
 	ctx := context.WithValue(t.Context(), LimitsKey{}, Limits{Remote: 64 << 20, Sample: 1 << 20, Stream: otherWindows * size})

@@ -118,7 +118,7 @@ func (d diagnosis) comparedTokens(g greedyReplies) (tokens int) {
 // commonPrefix returns the part of saved with which served begins. Servers change the spaces around reasoning.
 func commonPrefix(saved, served string) string {
 	served, end := withoutSpace(served), 0
-	for _, word := range strings.Fields(saved) {
+	for word := range strings.FieldsSeq(saved) {
 		start := end + strings.Index(saved[end:], word)
 		rest, same := strings.CutPrefix(served, word)
 		if !same {

@@ -68,8 +68,8 @@ func TestLimitSamplesTheWholeFile(t *testing.T) {
 
 func TestChoicesArePackedWithOnlyTheChoiceAsTargets(t *testing.T) {
 	task := &Task{examples: []example{
-		{Question: data.Question{PromptIDs: []int32{1, 5, 6}}, choices: []choice{{ids: []int32{7}}}},
-		{Question: data.Question{PromptIDs: []int32{1, 2, 3}}, choices: []choice{{ids: []int32{4, 5}}, {ids: []int32{6}}}},
+		{PromptIDs: []int32{1, 5, 6}, choices: []choice{{ids: []int32{7}}}},
+		{PromptIDs: []int32{1, 2, 3}, choices: []choice{{ids: []int32{4, 5}}, {ids: []int32{6}}}},
 	}}
 	for depth, want := range map[int]string{
 		0: "[1 2 3 4 1 2 3 0] [-1 -1 4 5 -1 -1 6 -1] [0 0 0 0 4 4 4 7] [0 1 2 3 0 1 2 0] [4 4 4 4 7 7 7]",

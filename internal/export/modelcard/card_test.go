@@ -148,7 +148,7 @@ func TestForeignCardGivesOnlyItsLicense(t *testing.T) {
 
 func TestCardSaysHowToServe(t *testing.T) {
 	for _, kind := range []Kind{Adapter, Merged} {
-		card := string(Files(kind, Base{Media: usage.Media{ImageTokens: 300}, Adapter: serving.Adapter{Experts: true}}, Training{})["README.md"])
+		card := string(Files(kind, Base{ImageTokens: 300, Adapter: serving.Adapter{Experts: true}}, Training{})["README.md"])
 		for text, want := range map[string]bool{"pipeline_tag: image-text-to-text": true, "--image-max-tokens 300": true, "merge it first": kind == Adapter} {
 			if strings.Contains(card, text) != want {
 				t.Errorf("kind %d has %q: want %t", kind, text, want)
@@ -159,7 +159,7 @@ func TestCardSaysHowToServe(t *testing.T) {
 
 func TestCardHasImageMinimum(t *testing.T) {
 	for minimum, want := range map[int]string{0: "`--image-max-tokens 32`", 30: "`--image-min-tokens 30 --image-max-tokens 32`"} {
-		base := Base{Media: usage.Media{ImageTokens: 32, ImageMinTokens: minimum}}
+		base := Base{ImageTokens: 32, ImageMinTokens: minimum}
 		card := string(Files(Merged, base, Training{})["README.md"])
 		if !strings.Contains(card, want) {
 			t.Errorf("the card lacks %s:\n%s", want, card)
@@ -180,7 +180,7 @@ func TestExampleFollowsTheRows(t *testing.T) {
 		"plain text":    {Base{}, text, `inputs = tokenizer(text, `},
 		"random tokens": {Base{}, Describe(map[string]string{"data.path": "[random]"}, new(record.Run)), ""},
 		"unknown rows":  {Base{}, Training{}, ""},
-		"images":        {Base{Usage: &chats, Media: usage.Media{ImageTokens: 8}}, Training{}, "inputs = processor.apply_chat_template("},
+		"images":        {Base{Usage: &chats, ImageTokens: 8}, Training{}, "inputs = processor.apply_chat_template("},
 		"NF4":           {Base{Usage: &chats, QuantizedBase: true}, Training{}, "quantization_config=nf4"},
 		"NF4 experts":   {Base{Usage: &chats, QuantizedBase: true, HasExperts: true}, Training{}, "Merge it"},
 		"variables":     {Base{Usage: &chats}, Training{}, `variables = {"brief": True, "persona": "TEXT", "reasoning_effort": "low"}  #`},

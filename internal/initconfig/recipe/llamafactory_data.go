@@ -117,7 +117,7 @@ func (llamaFactory) findDatasets(r *Recipe, key string) (sets []*dataset) {
 // guessEntry gives a file of --data, for which there is no entry, the usual one for its columns.
 func (llamaFactory) guessEntry(r *Recipe, d *dataset, isText bool) {
 	columns := map[string]string{}
-	for _, name := range strings.Fields("system history tools images videos audios chosen rejected") {
+	for name := range strings.FieldsSeq("system history tools images videos audios chosen rejected") {
 		if d.rows.has(name) {
 			columns[name] = name
 		}

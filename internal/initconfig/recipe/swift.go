@@ -143,7 +143,7 @@ func (s swift) carryLossScale(r *Recipe) (lastOnly bool) {
 	if s.rlhf && !r.has(key) {
 		return true
 	}
-	for _, part := range strings.Split(r.text(key), "+") {
+	for part := range strings.SplitSeq(r.text(key), "+") {
 		switch part {
 		case "", "default", "ignore_empty_think":
 		case "last_round", "last_round_with_ignore_empty_think":

@@ -24,7 +24,7 @@ func TestRatesOfTextAndPairs(t *testing.T) {
 		if !ok {
 			t.Fatalf("no shape %s", test.shape)
 		}
-		c.Model = &Model{Source: model.Source{Config: shape}, Local: test.shape, Pretrained: true}
+		c.Model = &Model{Config: shape, Local: test.shape, Pretrained: true}
 		for adapters, want := range map[bool]float64{false: test.full, true: test.lora} {
 			c.chooseRate(c.Model, adapters)
 			if cfg.Train.LR != want {

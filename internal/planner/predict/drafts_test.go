@@ -198,7 +198,7 @@ func priceRollout(b *testing.B, stages []*fsdp.Plan, replies []recordedReply) (s
 	for _, r := range replies {
 		tokens += len(r.prompt) + len(r.reply)
 	}
-	m := Workload{Rollout: Rollout{Prompts: 1, MeanReply: tokens / len(replies)}}.model(plan, profileOf("g6.12xlarge"), 4)
+	m := Workload{Prompts: 1, MeanReply: tokens / len(replies)}.model(plan, profileOf("g6.12xlarge"), 4)
 	agreements := 2 * m.replay(stages, &plan.Agree).Step
 	for pass, n := range counts {
 		m.occupancy.ended = 1 - float64(pass.sequences)/float64(plan.Decoding.Seqs)

@@ -36,7 +36,7 @@ func TestKernelTimesDifferBetweenPrefillAndEvaluation(t *testing.T) {
 	const rows, side = 200, 8192
 	gemm := &device.MatMul{A: bf16(rows * side), B: bf16(side * side), C: bf16(rows * side), M: rows, N: side, K: side}
 	rule := &device.DeltaRule{Seqs: 1, SeqLen: 2048, ValueHeads: 32, KeySize: 128, ValueSize: 128}
-	plan := &fsdp.Plan{Options: fsdp.Options{Type: device.BF16}}
+	plan := &fsdp.Plan{Type: device.BF16}
 	m := costModel{plan: plan, hw: profileOf("g6.12xlarge")}
 	m.hw.BF16.Value = float64(gemm.Cost().FLOPs) / float64(gemm.Cost().Bytes) * m.hw.MemoryBandwidth.Value // both limits are equal
 	for op, want := range map[device.Op]float64{gemm: math.Sqrt2, rule: 1.1 / 1.5} {
@@ -73,7 +73,7 @@ func TestOwnKernelsHaveTheirOwnRates(t *testing.T) {
 	for name, want := range map[string][3]float64{
 		"g6.12xlarge": {60, 60, 60}, "p4d.24xlarge": {230, 195, 156}, "p5.48xlarge": {675, 330, 330},
 	} {
-		m := costModel{plan: &fsdp.Plan{Options: fsdp.Options{Type: device.BF16}}, hw: profileOf(name)}
+		m := costModel{plan: &fsdp.Plan{Type: device.BF16}, hw: profileOf(name)}
 		for i, op := range []device.Op{gemm, attention, grouped} {
 			if got := float64(op.Cost().FLOPs) / m.kernelSeconds(op) / 1e12; math.Abs(got-want[i]) > 0.5 {
 				t.Errorf("%s: %s runs at %.0f TFLOP/s, want %.0f", name, device.Name(op), got, want[i])

@@ -17,7 +17,7 @@ func profileOf(instance string) hardware.Profile {
 
 // secondsAlone returns the time of one collective within the mesh's rows.
 func secondsAlone(op collective.Op, hw hardware.Profile, mesh fsdp.Mesh) float64 {
-	m := &costModel{plan: &fsdp.Plan{Options: fsdp.Options{Mesh: mesh}}, hw: hw, ranksPerNode: hw.GPUs}
+	m := &costModel{plan: &fsdp.Plan{Mesh: mesh}, hw: hw, ranksPerNode: hw.GPUs}
 	return newTimeline(m, []fsdp.Step{{Op: op, Axis: fsdp.Within}}).run().Step
 }
 

@@ -47,7 +47,7 @@ func TestTimeline(t *testing.T) {
 	} {
 		hw.Device = c.device
 		m := &costModel{
-			plan: &fsdp.Plan{Options: fsdp.Options{Mesh: fsdp.Mesh{Across: 2, Within: 2}}},
+			plan: &fsdp.Plan{Mesh: fsdp.Mesh{Across: 2, Within: 2}},
 			hw:   hw, ranksPerNode: c.ranksPerNode,
 		}
 		if got := newTimeline(m, c.steps).run().Step; math.Abs(got-c.want) > 1e-4 {

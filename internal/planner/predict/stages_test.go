@@ -16,7 +16,7 @@ func TestEachTickTakesItsSlowestStage(t *testing.T) {
 	hw.F32.Value = 1e9
 	hw.MemoryBandwidth.Value = 4
 	hw.IntraNodeShift = hardware.Rate{Value: 8, Measured: true}
-	m := &costModel{plan: &fsdp.Plan{Options: fsdp.Options{Mesh: fsdp.Mesh{Within: 2}}}, hw: hw, ranksPerNode: 2}
+	m := &costModel{plan: &fsdp.Plan{Mesh: fsdp.Mesh{Within: 2}}, hw: hw, ranksPerNode: 2}
 	// stage runs a kernel of each duration, with a shift of 0.5 s between them.
 	stage := func(seconds ...int64) *timeline {
 		var steps []fsdp.Step

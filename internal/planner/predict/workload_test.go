@@ -19,7 +19,7 @@ func TestAttentionSkipsOtherDocuments(t *testing.T) {
 	}{
 		{Workload{MeanContext: 192}, (192 + 64) / 2048.0},
 		{Workload{MeanContext: 2048.5}, 1},
-		{Workload{Rollout: Rollout{Prompts: 1, PromptTokens: 100, MeanReply: 300}}, (100 + 200 + 64) / 2048.0},
+		{Workload{Prompts: 1, PromptTokens: 100, MeanReply: 300}, (100 + 200 + 64) / 2048.0},
 	} {
 		for _, op := range []device.Op{
 			&device.Attention{Seqs: 1, SeqLen: 4096, Heads: 8, HeadSize: 128},

@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/model"
@@ -18,7 +17,7 @@ func TestMaxLengthDecidesBatchesWithoutSearch(t *testing.T) {
 		for _, maxLength := range []int{100, gridLength, 1500, 4096} {
 			cfg, sources := gridCase{weights: "full", ranks: ranks, limit: 48}.config(t)
 			cfg.Data.MaxSequenceLength = maxLength
-			r := Run{Problem: autoplan.Problem{Config: cfg, Model: shape, Builder: builder}, Omitted: Omitted(cfg, sources)}
+			r := Run{Config: cfg, Model: shape, Builder: builder, Omitted: Omitted(cfg, sources)}
 			want, err := examples.Choose(t.Context(), r)
 			must(t, err)
 			length := want.Values.Apply(cfg).Data.SequenceLength

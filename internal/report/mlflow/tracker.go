@@ -21,7 +21,7 @@ func Upload(ctx context.Context, location string) (page string, err error) {
 	if err != nil {
 		return "", err
 	}
-	return (&Tracker{uploader: uploader{client: c}}).Finish(ctx, location)
+	return (&Tracker{client: c}).Finish(ctx, location)
 }
 
 // Tracker follows a run directory in the background. The directory is its queue: it holds
@@ -41,7 +41,7 @@ func Connect(ctx context.Context, resumed bool, warnf func(format string, args .
 	if err != nil {
 		return nil, err
 	}
-	t := &Tracker{uploader: uploader{client: c}, warnf: warnf}
+	t := &Tracker{client: c, warnf: warnf}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	err = progress.Retry(ctx, retryPause, again, func() error { return t.connect(ctx) })

@@ -50,7 +50,7 @@ func newServer(t testing.TB) (*Server, Options) {
 	s, err := Listen(tok)
 	must(t, err)
 	t.Cleanup(s.Close)
-	row := &data.Prompt{Question: data.Question{Conversation: q.History}}
+	row := &data.Prompt{Conversation: q.History}
 	return s, Options{Prompt: row, MaxCalls: 8, MaxPromptTokens: 1000, MaxTokens: 100, Images: images}
 }
 

@@ -26,7 +26,7 @@ func TestBranchesTrainEachTokenOnceAfterItsPrompt(t *testing.T) {
 		for range 1 + r.IntN(8) {
 			prompt := contexts[r.IntN(len(contexts))]
 			prompt = slices.Concat(prompt[:max(len(prompt)-r.IntN(2), 1)], randomTokens(r, r.IntN(3), 2))
-			c := &decode.Call{Request: decode.Request{Prompt: prompt}, Reply: decode.Reply{IDs: randomTokens(r, 1+r.IntN(3), 2)}}
+			c := &decode.Call{Prompt: prompt, Reply: decode.Reply{IDs: randomTokens(r, 1+r.IntN(3), 2)}}
 			calls = append(calls, c)
 			contexts = append(contexts, slices.Concat(prompt, c.Reply.IDs))
 		}
@@ -95,7 +95,7 @@ func (h history) tenCalls(r *rand.Rand, task []int32) (calls []*decode.Call) {
 	for range 10 {
 		prompt := slices.Concat(task, slices.Concat(turns[max(len(turns)-h.turns, 0):]...))
 		reply := randomTokens(r, 75+r.IntN(150)+h.answer, 1000)
-		calls = append(calls, &decode.Call{Request: decode.Request{Prompt: prompt}, Reply: decode.Reply{IDs: reply}})
+		calls = append(calls, &decode.Call{Prompt: prompt, Reply: decode.Reply{IDs: reply}})
 		if !h.keepsReasoning {
 			reply = reply[len(reply)-h.answer:]
 		}

@@ -7,7 +7,7 @@ import (
 )
 
 func prompt(tokens int, row string) *data.Prompt {
-	return &data.Prompt{Question: data.Question{PromptIDs: make([]int32, tokens), Row: row}}
+	return &data.Prompt{PromptIDs: make([]int32, tokens), Row: row}
 }
 
 func TestLongestStartsHasLongestPromptAndRow(t *testing.T) {

@@ -198,7 +198,7 @@ func (s *callServer) Next() *decode.Call {
 	for stable > 0 && !s.isStop(prompt[stable-1]) {
 		stable--
 	}
-	return &decode.Call{Request: decode.Request{Prompt: prompt, MaxTokens: c.MaxTokens, Seed: c.Seed}, Slot: slot, Stable: stable}
+	return &decode.Call{Prompt: prompt, MaxTokens: c.MaxTokens, Seed: c.Seed, Slot: slot, Stable: stable}
 }
 
 func (s *callServer) IsComplete(generated *decode.Call) bool {

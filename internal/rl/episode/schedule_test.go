@@ -121,7 +121,7 @@ func TestPlanPricesAnAgentAsItIsScheduled(t *testing.T) {
 	messages := []chat.Message{{Role: chat.User, Content: "Go"}, {Role: chat.Assistant}}
 	q, err := template.Question(chat.Conversation{Messages: messages}, chat.Style{})
 	must(t, err)
-	row := &data.Prompt{Question: data.Question{Conversation: q.History}}
+	row := &data.Prompt{Conversation: q.History}
 	hw, err := hardware.Load("l4")
 	must(t, err)
 	large := model.Config{
@@ -143,7 +143,7 @@ func TestPlanPricesAnAgentAsItIsScheduled(t *testing.T) {
 		r := predict.Rollout{
 			Prompts: 1, Generations: episodes, PromptTokens: turnOverhead, Calls: agentTurns,
 			MeanReply: agentTurns * (meanCall + observation), ResultShare: observation / (meanCall + observation),
-			Turns: predict.Turns{CallTokens: meanCall, Latency: c.latency.Seconds(), StallLimit: endpoint.StallLimit.Seconds()},
+			CallTokens: meanCall, Latency: c.latency.Seconds(), StallLimit: endpoint.StallLimit.Seconds(),
 		}
 		want, passSeconds := r.Seconds(priced, hw, 1), r.PassSeconds(priced, hw, 1)
 		synctest.Test(t, func(t *testing.T) {

@@ -12,14 +12,14 @@ import (
 )
 
 func TestRolloutKeepsFormatOfV060(t *testing.T) {
-	prompts := &data.Prompts{Train: []*data.Prompt{{Question: data.Question{PromptIDs: []int32{7, 8}}}}}
+	prompts := &data.Prompts{Train: []*data.Prompt{{PromptIDs: []int32{7, 8}}}}
 	seed := int64(-3)
 	trainer := &Trainer{
 		Grader: &Grader{
-			Settings: Settings{PromptsPerStep: 1, NumGenerations: 1, MaxCompletionLength: 2, Temperature: 0.5, UpdatesPerRollout: 2},
-			Seed:     uint64(seed), Prompts: prompts,
+			PromptsPerStep: 1, NumGenerations: 1, MaxCompletionLength: 2, Temperature: 0.5, UpdatesPerRollout: 2,
+			Seed: uint64(seed), Prompts: prompts,
 		},
-		Generator: decode.Generator{Engine: &fsdp.Engine{Plan: &fsdp.Plan{Options: fsdp.Options{Mesh: fsdp.Mesh{Across: 1, Within: 1}}}}},
+		Generator: decode.Generator{Engine: &fsdp.Engine{Plan: &fsdp.Plan{Mesh: fsdp.Mesh{Across: 1, Within: 1}}}},
 	}
 	description := `{"first_step":0,"end_step":2,"digest":"` + record.Hash([]byte("-3 2 1 2 0.5\n[7 8]\n[7 8]\n")) + `"}`
 	tensors := map[string][]float32{"rollout/group_0": {1, 0, 9, 0, -1, 0, 3, 0}, "rollout/group_1": {2, 1, 5, 6, -1, -2, 3, 4}}

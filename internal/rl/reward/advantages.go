@@ -84,8 +84,8 @@ func (s *Set) Advantages(ctx context.Context, step int, seed uint64, group []Sco
 	}
 	o := s.options
 	r := advantagesRequest{
-		batchRequest: batchRequest{Function: o.Advantages, Seed: seed, Rank: o.Rank, Step: step, Run: s.run},
-		Group:        groupArguments{ByFunction: map[string][]*float64{}}, SequenceRatios: o.SequenceRatios,
+		Function: o.Advantages, Seed: seed, Rank: o.Rank, Step: step, Run: s.run,
+		Group: groupArguments{ByFunction: map[string][]*float64{}}, SequenceRatios: o.SequenceRatios,
 	}
 	names := s.Names()
 	for _, c := range group {

@@ -40,7 +40,7 @@ func play(t *testing.T, s *Set, n int, c fixedClient) error {
 	defer server.Close()
 	players := make([]Player, n)
 	for i := range players {
-		players[i] = Player{Start: Start{Where: "q.jsonl:1", Prompt: "[]", Seed: 3}, URL: server.URL, Key: fmt.Sprint("KEY", i), Client: c}
+		players[i] = Player{Where: "q.jsonl:1", Prompt: "[]", Seed: 3, URL: server.URL, Key: fmt.Sprint("KEY", i), Client: c}
 	}
 	return s.Play(t.Context(), players)
 }

@@ -67,7 +67,7 @@ func TestEpisodeTextMatchesTRL(t *testing.T) {
 	results, vocabulary := []string{"\nOne shoe.", "", "{'error': 'Tool other not found.'} é\n"}, qwenLikeTokenizer()
 	var cases []map[string]any
 	var got []episodeText
-	for _, name := range strings.Fields("qwen2_5 qwen2_5_base qwen3 qwen3_v2 qwen3_instruct_2507 qwen3_thinking_2507 qwen3_vl qwen3_coder qwen3_5_think qwen3_5_nothink qwen3_6 qwen3_8") {
+	for name := range strings.FieldsSeq("qwen2_5 qwen2_5_base qwen3 qwen3_v2 qwen3_instruct_2507 qwen3_thinking_2507 qwen3_vl qwen3_coder qwen3_5_think qwen3_5_nothink qwen3_6 qwen3_8") {
 		dir := filepath.Join(t.TempDir(), name)
 		must(0, os.Mkdir(dir, 0o777))
 		for file, content := range map[string][]byte{

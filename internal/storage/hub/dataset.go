@@ -73,7 +73,7 @@ func OpenDataset(ctx context.Context, name, commit string, log func(string, ...a
 	if commit != filepath.Base(commit) || !filepath.IsLocal(commit) {
 		return nil, fmt.Errorf("%.60q is not a commit", commit)
 	}
-	d := &Dataset{downloader: downloader{client: newClient("dataset", repo.ID, log), repo: repo, commit: commit}}
+	d := &Dataset{client: newClient("dataset", repo.ID, log), repo: repo, commit: commit}
 	if d.files = d.readListing(); d.files == nil {
 		if d.files, err = d.client.list(ctx, commit, true); err == nil {
 			d.writeListing()

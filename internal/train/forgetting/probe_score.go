@@ -60,7 +60,7 @@ func runRequests(ctx context.Context, g decode.Generator, requests []request) ([
 	if slices.ContainsFunc(losses, func(loss float64) bool { return !(loss < math.Inf(1)) }) {
 		return nil, decode.ErrNotFinite
 	}
-	scored := slices.Repeat([]scoredReply{{Reply: decode.Reply{Finish: decode.Length}}}, len(requests))
+	scored := slices.Repeat([]scoredReply{{Finish: decode.Length}}, len(requests))
 	for k, r := range replies {
 		i := int(decoded[k].Seed)
 		scored[i] = scoredReply{Reply: r, losses: losses[i*stride:][:len(r.IDs)]}
