@@ -178,9 +178,19 @@ func parseTurn(turn string) (m chat.Message) {
 	if block, opens := strings.CutPrefix(block, "<think>"); m.Role == chat.Assistant && hasBlock && opens {
 		m.Content = strings.TrimLeft(answer, "\n")
 		if block = strings.Trim(block, "\n"); block != "" {
-			reasoning, _ := json.Marshal(block) // a string cannot fail
-			m.Extra = []chat.Field{{Name: "reasoning_content", JSON: string(reasoning)}}
+			m.Extra = []chat.Field{{Name: "reasoning_content", JSON: quoteDecoded(block)}}
 		}
 	}
 	return m
+}
+
+// quoteDecoded returns decoded tokens as a JSON string, with the escape \ufffd for each byte that is not UTF-8.
+// json.Marshal leaves that character unescaped, which would change the row's hash and its split.
+func quoteDecoded(text string) string {
+	parts := strings.Split(text, "\uFFFD")
+	for i, part := range parts {
+		quoted, _ := json.Marshal(part) // a string cannot fail
+		parts[i] = strings.ReplaceAll(string(quoted[1:len(quoted)-1]), "\uFFFD", `\ufffd`)
+	}
+	return `"` + strings.Join(parts, "\uFFFD") + `"`
 }
