@@ -60,7 +60,7 @@ func (in Input) CheckContent(dir string) error {
 }
 
 // SyntaxWarnings describes a syntax error in a Python file. It is only a warning,
-// because the cluster's Python may be newer than this machine's.
+// because the cluster's Python may differ from this machine's.
 func (in Input) SyntaxWarnings(dir string) []string {
 	if len(in.specs) == 0 {
 		return nil
@@ -69,6 +69,14 @@ func (in Input) SyntaxWarnings(dir string) []string {
 		return []string{fmt.Sprintf("%s: %s; the job fails unless the cluster's Python accepts the file", in.Key, problem)}
 	}
 	return nil
+}
+
+// VersionProblems is pydeps.VersionProblems for a Python file in the current directory, and the modules that it imports.
+func (in Input) VersionProblems() []pydeps.VersionProblem {
+	if len(in.specs) == 0 {
+		return nil
+	}
+	return pydeps.VersionProblems(append([]string{in.Path}, in.modules...))
 }
 
 // CheckWheelTags is pydeps.Package.CheckTags for an input that is a wheel.

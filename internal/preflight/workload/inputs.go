@@ -52,7 +52,9 @@ func checkInputs(cfg *config.Config, o deploy.Options) (warnings []string, _ err
 		case len(in.Expand(".")) > 0:
 			err := in.CheckContent(".")
 			if err == nil && o.Image == "" && o.RayCluster == "" {
-				err = in.CheckWheelTags(imagePython)
+				var doubts []string
+				doubts, err = checkImagePython(in)
+				warnings = append(warnings, doubts...)
 			}
 			if err != nil {
 				problem, certain = "is unusable: "+err.Error(), certain && o.Package == ""
@@ -80,8 +82,25 @@ func checkInputs(cfg *config.Config, o deploy.Options) (warnings []string, _ err
 	return warnings, errors.Join(errs...)
 }
 
-// imagePython is the minor version of Python 3 in the default image.
+// imagePython is the minor version of Python 3 in the default image. Package pydeps has tables for it.
 const imagePython = 13
+
+// checkImagePython verifies that the default image's Python can install a wheel, or import a file.
+func checkImagePython(in inputs.Input) (warnings []string, _ error) {
+	var fatal []string
+	for _, p := range in.VersionProblems() {
+		if p.Certain {
+			fatal = append(fatal, p.String())
+		} else {
+			warnings = append(warnings, fmt.Sprintf("%s: the image has Python 3.%d: %s", in.Key, imagePython, p))
+		}
+	}
+	if fatal != nil {
+		return warnings, fmt.Errorf("the image has Python 3.%d; change these lines, or pass an --image with a newer one:\n  %s",
+			imagePython, strings.Join(fatal, "\n  "))
+	}
+	return warnings, in.CheckWheelTags(imagePython)
+}
 
 // credentialWarnings names the inputs on S3 of pods that have no service account.
 func credentialWarnings(cfg *config.Config, o deploy.Options) []string {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -32,6 +33,29 @@ func TestRewardFilesAreInputs(t *testing.T) {
 	cfg.Train.GRPO.Rewards, cfg.Train.GRPO.RewardFiles = []string{"json", "r.py:f"}, []string{"words"}
 	if got := relativePaths(&cfg); !slices.Equal(got, []string{"r.py", "words"}) {
 		t.Errorf("the package needs %q", got)
+	}
+}
+
+func TestRewardsMustSuitImagePython(t *testing.T) {
+	if _, err := exec.LookPath("python3"); err != nil {
+		t.Skip("needs python3")
+	}
+	t.Chdir(t.TempDir())
+	if err := errors.Join(os.WriteFile("r.py", []byte("import helper\ndef f(completions): return frozendict()"), 0o644),
+		os.WriteFile("helper.py", []byte("\nimport string.templatelib"), 0o644)); err != nil {
+		t.Fatal(err)
+	}
+	var cfg config.Config
+	cfg.Train.GRPO.Rewards = []string{"r.py:f"}
+	warnings, err := checkInputs(&cfg, deploy.Options{Attended: true})
+	if !strings.Contains(fmt.Sprint(err), "helper.py:2: the module string.templatelib") ||
+		!strings.Contains(fmt.Sprint(warnings), "the image has Python 3.13: r.py:2: the builtin frozendict") {
+		t.Errorf("the default image: got %v and %q", err, warnings)
+	}
+	for _, o := range []deploy.Options{{Attended: true, Image: "example.com/own:1"}, {Attended: true, RayCluster: "own"}} {
+		if warnings, err := checkInputs(&cfg, o); err != nil || len(warnings) > 0 {
+			t.Errorf("%+v: got %v and %q, though its Python is unknown", o, err, warnings)
+		}
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 
 var (
 	// importStatement captures the module after "from", if any, and the imported names.
-	importStatement = lazyregexp.New(`(?m)(?:^|[;:\x{feff}])[ \t]*(?:from[ \t]+([\w.]+)[ \t]+)?import\b[ \t]*(\([^)]*|(?:\\\r?\n|[^\n#;])*)`)
+	importStatement = lazyregexp.New(`(?m)(?:^|[;:\x{feff}])[ \t]*(?:lazy[ \t]+)?(?:from[ \t]+([\w.]+)[ \t]+)?import\b[ \t]*(\([^)]*|(?:\\\r?\n|[^\n#;])*)`)
 	dottedName      = lazyregexp.New(`\w[\w.]*`)
 	pythonEntry     = lazyregexp.New(`^(.+\.py):([\pL_][\pL\pN_]*(?:\.[\pL_][\pL\pN_]*)*)$`)
 	// otherEntry matches a URL, and the built-in rewards whose argument could look like an entry.
