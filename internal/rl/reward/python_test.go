@@ -70,6 +70,18 @@ def f(prompts, completions, completion_ids, trainer_state, log_extra, log_metric
 	}
 }
 
+// Before 3.14, such annotations need the import from __future__.
+func TestPythonAnnotationsWithUndefinedNames(t *testing.T) {
+	enterProject(t, map[string]string{"r.py": `
+import sys
+header = "from __future__ import annotations" if sys.version_info < (3, 14) else ""
+exec(header + "\ndef f(completions: list[Text], **_) -> numpy.ndarray: return map(len, completions)")
+`})
+	if got := scoresOf(t, open(t, Options{}, "r.py:f"), 0, twoGroups); got != "[[1 2 3 4]]" {
+		t.Errorf("got %s", got)
+	}
+}
+
 func TestPythonLogMetric(t *testing.T) {
 	enterProject(t, map[string]string{"r.py": `
 def f(completions, log_metric, trainer_state, **_):

@@ -17,7 +17,7 @@ from .calls import call_each
 from .errors import RewardError, describe_exception
 from .importer import find_object
 from .messages import BatchRequest, Completion, LoadRewardRequest, Result, ScoreRequest
-from .values import Arguments, Function, to_list
+from .values import Arguments, Function, signature, to_list
 from .wrappers import describe_wrapper
 
 if TYPE_CHECKING:
@@ -190,7 +190,7 @@ def is_swift_plugin(value: Any, module: ModuleType) -> bool:
 
 def instantiate_plugin(cls: type, request: LoadRewardRequest) -> Any:
     """Of the trainer's settings in args, only the length limit has the same name and meaning here."""
-    parameter = inspect.signature(cls).parameters.get("args")
+    parameter = signature(cls).parameters.get("args")
     try:
         if parameter and parameter.kind != parameter.VAR_POSITIONAL:
             return cls(args=SimpleNamespace(max_completion_length=request["max_completion_length"]))
@@ -221,7 +221,7 @@ class Reward:
         if inspect.isclass(function) or not callable(function):
             raise RewardError("{} is {}; name a function or a callable instance", name, reprlib.repr(function))
         self.function: Function = function
-        inner, outer = (inspect.signature(function, follow_wrapped=follow).parameters for follow in (True, False))
+        inner, outer = (signature(function, follow_wrapped=follow).parameters for follow in (True, False))
         self.parameters = [*inner, *outer]
         self.fixed: Arguments = json.loads(request["arguments"])
         required = [p.name for p in outer.values() if p.kind == p.POSITIONAL_OR_KEYWORD and p.default is p.empty]

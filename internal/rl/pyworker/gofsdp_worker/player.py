@@ -24,7 +24,7 @@ from .processes import Leftovers
 from .scheduler import Call, Scheduler
 from .senders import Senders
 from .threads import Threads
-from .values import to_number
+from .values import signature, to_number
 
 if TYPE_CHECKING:
     from .worker import Worker
@@ -87,7 +87,7 @@ class Player:
         if inspect.isclass(self.function) or not callable(self.function):
             raise RewardError("{} is {}; name a function of (row, model)", name, reprlib.repr(self.function))
         try:
-            inspect.signature(self.function).bind(None, None)
+            signature(self.function).bind(None, None)
         except TypeError:
             raise RewardError("{} must take the two arguments (row, model)", name) from None
         self.is_async = any(map(inspect.iscoroutinefunction, (self.function, type(self.function).__call__)))

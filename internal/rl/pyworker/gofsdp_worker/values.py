@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import math
 import reprlib
+import sys
 from collections.abc import Callable, Iterable, Mapping, Set
 from typing import Any
 
@@ -38,9 +39,18 @@ def to_list(result: Any, length: int, item: str, unit: str) -> list[Any]:
     return values
 
 
+def signature(function: Function, follow_wrapped: bool = True) -> inspect.Signature:
+    """Is inspect.signature, but accepts annotations with undefined names, which are valid from Python 3.14 on."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)
+    return inspect.signature(function, follow_wrapped=follow_wrapped)
+
+
 def accepted_arguments(function: Function, arguments: Arguments) -> Arguments:
     """Returns the keyword arguments that a function accepts, and checks that it needs no others."""
-    parameters = inspect.signature(function, follow_wrapped=False).parameters
+    parameters = signature(function, follow_wrapped=False).parameters
     for name, p in parameters.items():
         if name not in arguments and p.default is p.empty and p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD):
             raise RewardError("its parameter {!r} is not a column; it can take {}", name, ", ".join(arguments))
