@@ -129,6 +129,7 @@ func readJSON(r *bufio.Reader, key string, out *emitter) error {
 			return jsonError(err)
 		}
 	}
+	out.line = in.lines.lineOfValue(in.InputOffset()) // for an error at the start of the first row
 	numbered := false
 	for n := 1; in.more(); n++ {
 		if key == Members {

@@ -109,6 +109,7 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 		{"a.jsonl", cleanJSONL + "\n{oops\n", "a.jsonl:4: invalid JSON", true},
 		{"a.json", "[\n{},\n\n7]", "a.json:4: not a JSON object", true},
 		{"a.json", "[\n{},\n{\"a\" 1}]", "a.json:3: invalid JSON", false},
+		{"a.json", "[\n\n// rows\n{}]", "a.json:3: invalid JSON: invalid character '/'", false},
 		{"a.json", "[{}", "unexpected end of file", false},
 		{"a.json", "[\n{},\n{\"a\": \"b", "a.json:3: invalid JSON: unexpected end of file", false},
 		{"a.json", "[\n{}\n{}]", "a.json:3: invalid JSON: invalid character '{' after array element", false},
