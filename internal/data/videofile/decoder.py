@@ -198,6 +198,7 @@ def scan(request: Request, reply: dict[str, Any]) -> None:
             start = min(first.pts, next((p.time for p in packets if p.is_key), first.pts))
             times = [t for t in times if t >= start]
             info.update(Frames=len(times), FirstTime=start, KeyDistance=key_distance(packets))
+            info["BadStart"] |= first.pts != start  # damage can change the order of the decoder's output
         else:
             count = len(errors) + 1 + sum(1 for _ in frames)
             info.update(Frames=count, KeyDistance=count)
@@ -371,7 +372,7 @@ def serve(request: Request) -> None:
         if is_disk:
             reply["Failure"] = f"{describe(error)}; check the file's disk"
         elif isinstance(error, TypeError | AttributeError) and pyav_major() > NEWEST_TESTED_PYAV:
-            reply["Failure"] = f"{describe(error)}; install PyAV {OLDEST_PYAV} in place of {av.__version__}"
+            reply["Failure"] = f"{describe(error)}; install PyAV {NEWEST_TESTED_PYAV} in place of {av.__version__}"
         else:
             reply["Problem"] = describe(error)
     signal.setitimer(signal.ITIMER_PROF, 0)

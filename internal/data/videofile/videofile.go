@@ -14,7 +14,7 @@ import (
 )
 
 // Requirement is the release of PyAV that is tested, for pip. tools/video/requirements.txt repeats it.
-const Requirement = "av==18.1.1"
+const Requirement = "av==19.2.0"
 
 const (
 	// Ahead is the number of clips that are decoded before their use.
