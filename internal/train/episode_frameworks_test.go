@@ -69,6 +69,13 @@ type frameworkScript struct {
 
 func plainCall(name string) string { return toolCall(name, "{}") }
 
+func bashCall(name string) string {
+	if command, ok := map[string]string{"f": "echo =1", "big": "seq 3000"}[name]; ok {
+		return toolCall("bash", `{"command":"`+command+`"}`)
+	}
+	return plainCall(name)
+}
+
 func answerBy(tool string) func(string) string {
 	return func(word string) string { return toolCall(tool, `{"answer":"`+word+`"}`) }
 }
@@ -80,19 +87,14 @@ func dspyCall(name, arguments string) string {
 var frameworkScripts = map[string]frameworkScript{
 	"pydantic":   {plainCall, answerBy("final_result"), ""}, // it repeats a refused request without the forced call
 	"smolagents": {plainCall, answerBy("final_answer"), `tool_choice="auto"`},
-	"verifiers":  {plainCall, func(word string) string { return word }, ""},
+	"verifiers":  {bashCall, func(word string) string { return word }, ""},
 	"dspy": {
 		func(name string) string { return dspyCall(name, "{}") },
 		func(word string) string { return dspyCall("submit", `{"answer":"`+word+`"}`) },
 		`model_type="chat", cache=False`,
 	},
 	"mini": {
-		func(name string) string {
-			if command, ok := map[string]string{"f": "echo =1", "big": "seq 3000"}[name]; ok {
-				return toolCall("bash", `{"command":"`+command+`"}`)
-			}
-			return plainCall(name)
-		},
+		bashCall,
 		func(word string) string {
 			return toolCall("bash", `{"command":"echo COMPLETE_TASK_AND_SUBMIT_FINAL_OUTPUT; echo `+word+`"}`)
 		},
@@ -106,6 +108,10 @@ func TestAgentFrameworksOverflowAndCallUnknownTools(t *testing.T) {
 	for framework, script := range frameworkScripts {
 		t.Run(framework, func(t *testing.T) {
 			t.Setenv("FRAMEWORK", framework)
+			if framework == "verifiers" {
+				t.Setenv("PATH", os.Getenv("GOFSDP_VERIFIERS_BIN")+":"+os.Getenv("PATH"))
+				t.Setenv("HOME", t.TempDir()) // for its cache
+			}
 			w := functionWork(t, "qwen3", "once")
 			config := filepath.Join(w.Model, "config.json")
 			content, err := os.ReadFile(config)

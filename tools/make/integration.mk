@@ -157,6 +157,9 @@ test-peft: need-go need-cc .venv/model/ready .venv/trl/ready .venv/pixels/ready 
 test-trl: need-go need-cc .venv/model/ready .venv/trl/ready $(FULL_MODELS) ## Compare DPO, GRPO and episodes with TRL (network, Python, 6 GB)
 	GOFSDP_PYTHON=$(REFERENCE_PYTHON) GOFSDP_TRL=$(TRL) GOFSDP_MODELS=$(CURDIR)/.cache $(GO_TEST) -count=1 -run 'MatchesTRL|StopsAfterDPO' ./internal/train ./internal/rl/reward ./internal/rl/toolchat $(ARGS)
 
+# Each episode of verifiers starts a Python that imports openai, and may not write its bytecode.
+.venv/verifiers/ready: PIP_INSTALL := --compile
+
 .PHONY: test-agents
 test-agents: need-go need-cc .venv/agents/ready .venv/verifiers/ready ## Train agents of seven frameworks (network once, Python)
 	FULL=1 GOFSDP_AGENTS_BIN=$(CURDIR)/.venv/agents/bin GOFSDP_VERIFIERS_BIN=$(CURDIR)/.venv/verifiers/bin \

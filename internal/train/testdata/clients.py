@@ -85,30 +85,45 @@ elif FRAMEWORK == "mini":
     def run(options, row, model):
         address = {"api_base": model.base_url, "api_key": model.api_key}
         client = LitellmModel(model_name="openai/" + model.name, model_kwargs=address, **options)
-        agent = DefaultAgent(client, LocalEnvironment(), system_template="Count.", instance_template="Go", step_limit=4)
+        templates = {"system_template": "Count.", "instance_template": "Go"}
+        agent = DefaultAgent(client, LocalEnvironment(), context={"context_class": "full"}, step_limit=4, **templates)
         try:
             return agent.run()["submission"].strip() == "ok"
         except litellm.ContextWindowExceededError:
             return OVERFLOW
 
 else:
-    import verifiers as vf
-    from datasets import Dataset
-    from openai import AsyncOpenAI
+    import sys
+    import uuid
 
-    CLIENT = {}
+    import verifiers.v1 as vf
 
-    def is_ok(completion, state):
-        return OVERFLOW if state.get("prompt_too_long") else float(completion[-1].content == "ok")
+    CLIENT = {"compaction": None}
 
-    ENVIRONMENT = vf.ToolEnv(tools=[f, big], rubric=vf.Rubric([is_ok]), dataset=Dataset.from_dict({"question": ["Go"]}))
+    async def use_this_python(runtime, script, env=None, activate=True):
+        return [sys.executable, "-c", script]
+
+    vf.Runtime.prepare_uv_script = use_this_python  # it would download the harness's packages
 
     async def run(options, row, model):
-        client = vf.OpenAIChatCompletionsClient(AsyncOpenAI(base_url=model.base_url, api_key=model.api_key))
-        output = await ENVIRONMENT.run_rollout({"prompt": model.messages, "example_id": 0}, client, model.name, {})
-        if output["error"]:
-            raise RuntimeError(output["error"])
-        return output["reward"]
+        variable = "API_KEY_" + uuid.uuid4().hex
+        os.environ[variable] = model.api_key
+        config = vf.AgentConfig(
+            model=model.name,
+            client=vf.EvalClientConfig(base_url=model.base_url, api_key_var=variable),
+            harness={"id": "bash", "edit": False, **options},
+            runtime=vf.SubprocessConfig(),
+            max_turns=4,
+        )
+        try:
+            trace = await vf.Agent(config).run(vf.Task(vf.TaskData(prompt="Go")))
+        finally:
+            del os.environ[variable]
+        if trace.has_error:
+            if "maximum context length" not in str(trace.last_error):
+                raise RuntimeError(trace.last_error)
+            return OVERFLOW
+        return trace.last_reply == "ok"
 
 
 advised = functools.partial(run, CLIENT)
