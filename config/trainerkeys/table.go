@@ -84,8 +84,8 @@ type Trainer struct {
 var (
 	LLaMAFactory = &Trainer{"LLaMA-Factory", "0.9.5", []string{"llamafactory", "transformers"}}
 	Swift        = &Trainer{"ms-swift", "4.6", []string{"swift", "transformers"}}
-	TRL          = &Trainer{"TRL", "1.20", []string{"trl", "transformers"}}
-	Verl         = &Trainer{"verl", "0.9.1", []string{"verl"}}
+	TRL          = &Trainer{"TRL", "1.21", []string{"trl", "transformers"}}
+	Verl         = &Trainer{"verl", "0.10.0", []string{"verl"}}
 	EasyR1       = &Trainer{"EasyR1", "0.3.3", []string{"easyr1"}}
 
 	Trainers = []*Trainer{TRL, LLaMAFactory, Swift, Verl, EasyR1}

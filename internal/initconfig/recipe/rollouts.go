@@ -148,7 +148,7 @@ func (r *Recipe) carryKL(weightKey, estimatorKey string) {
 }
 
 func (r *Recipe) noteKLRatio(key string) {
-	r.differs(key, "the KL term is multiplied by the probability ratio, as in TRL 1.20, which changes its gradient; it is not clamped")
+	r.differs(key, "the KL term is multiplied by the probability ratio, as in TRL 1.21, which changes its gradient; it is not clamped")
 }
 
 // carryFiltering takes the number of batches that may be generated for one rollout; 0 means any.
