@@ -32,6 +32,8 @@ endef
 	$(venv)
 
 .venv/llamafactory/ready .venv/swift/ready: PIP_INSTALL := --no-compile
+# Its requirements file gives the reason.
+.venv/llamafactory/ready: override PYTHON := python3.11
 .venv/verl/ready: PIP_INSTALL := --no-deps --no-compile
 .venv/%/ready: tools/recipes/%/requirements.txt
 	$(venv)
