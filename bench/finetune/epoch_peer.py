@@ -95,7 +95,7 @@ def train_unsloth(task: Record, progress: Progress, compiled: bool, accumulation
 
     config = trl.SFTConfig(
         output_dir=".", use_cpu=True, report_to=[], save_strategy="no", logging_strategy="no", disable_tqdm=True,
-        bf16=False, activation_checkpointing=False, optim="adamw_torch_fused", padding_free=padding_free, max_length=None,
+        bf16=False, gradient_checkpointing=False, optim="adamw_torch_fused", padding_free=padding_free, max_length=None,
         num_train_epochs=1, train_sampling_strategy="sequential",
         per_device_train_batch_size=len(steps[0]) // accumulation, gradient_accumulation_steps=accumulation,
         learning_rate=settings["lr"], warmup_steps=settings["warmup"], max_grad_norm=settings["clip"],
