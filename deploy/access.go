@@ -36,8 +36,8 @@ func networkPolicy(o Options) *networkingv1.NetworkPolicy {
 		port = intstr.FromInt32(proxyPort)
 	}
 	return &networkingv1.NetworkPolicy{
-		TypeMeta:   metav1.TypeMeta{APIVersion: networkingv1.SchemeGroupVersion.String(), Kind: "NetworkPolicy"},
-		ObjectMeta: metav1.ObjectMeta{Name: o.Name, Namespace: o.Namespace},
+		APIVersion: networkingv1.SchemeGroupVersion.String(), Kind: "NetworkPolicy",
+		Name: o.Name, Namespace: o.Namespace,
 		Spec: networkingv1.NetworkPolicySpec{
 			PodSelector: *selector(jobLabel, o.Name),
 			PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress},

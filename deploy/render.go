@@ -14,7 +14,6 @@ import (
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
 )
@@ -93,8 +92,8 @@ func Render(w Workload, o Options) (Manifest, error) {
 
 func newRayJob(w Workload, o Options) (*rayv1.RayJob, error) {
 	job := &rayv1.RayJob{
-		TypeMeta:   metav1.TypeMeta{APIVersion: rayv1.GroupVersion.String(), Kind: "RayJob"},
-		ObjectMeta: metav1.ObjectMeta{Name: o.Name, Namespace: o.Namespace},
+		APIVersion: rayv1.GroupVersion.String(), Kind: "RayJob",
+		Name: o.Name, Namespace: o.Namespace,
 	}
 	if o.interactive() {
 		job.Spec.SubmissionMode = rayv1.InteractiveMode
@@ -175,7 +174,7 @@ func headGroup(w Workload, o Options) rayv1.HeadGroupSpec {
 	requestDisk(&pod, o.headDisk(w))
 	if o.MLflowSecret != "" {
 		pod.Containers[0].EnvFrom = []corev1.EnvFromSource{
-			{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: o.MLflowSecret}}},
+			{SecretRef: &corev1.SecretEnvSource{Name: o.MLflowSecret}},
 		}
 	}
 	return rayv1.HeadGroupSpec{
@@ -261,7 +260,7 @@ func newPod(w Workload, o Options, nodeSelector string, c corev1.Container) core
 	}
 	if o.HFTokenSecret != "" {
 		c.Env = append(c.Env, corev1.EnvVar{Name: "HF_TOKEN", ValueFrom: &corev1.EnvVarSource{
-			SecretKeyRef: &corev1.SecretKeySelector{LocalObjectReference: corev1.LocalObjectReference{Name: o.HFTokenSecret}, Key: "HF_TOKEN"},
+			SecretKeyRef: &corev1.SecretKeySelector{Name: o.HFTokenSecret, Key: "HF_TOKEN"},
 		}})
 	}
 	pod := corev1.PodSpec{

@@ -23,8 +23,8 @@ func newTemplate(o Options, pod corev1.PodSpec, needsSpotNotice bool) corev1.Pod
 		annotations[doNotDisrupt] = "true"
 	}
 	return corev1.PodTemplateSpec{
-		ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{jobLabel: o.Name}, Annotations: annotations},
-		Spec:       pod,
+		Labels: map[string]string{jobLabel: o.Name}, Annotations: annotations,
+		Spec: pod,
 	}
 }
 

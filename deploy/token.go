@@ -13,7 +13,6 @@ import (
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 	"go.yaml.in/yaml/v3"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/version"
 
 	"github.com/gofsdp/gofsdp/internal/record/provenance"
@@ -73,11 +72,11 @@ func (o Options) validateToken(p *problems) {
 // The manifest so holds no credential, and needs no step before it is applied.
 func tokenObjects(o Options) []any {
 	account := &corev1.ServiceAccount{
-		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "ServiceAccount"},
-		ObjectMeta: metav1.ObjectMeta{Name: o.tokenSecret(), Namespace: o.Namespace},
+		APIVersion: "v1", Kind: "ServiceAccount",
+		Name: o.tokenSecret(), Namespace: o.Namespace,
 	}
 	secret := &corev1.Secret{
-		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"},
+		APIVersion: "v1", Kind: "Secret",
 		ObjectMeta: account.ObjectMeta,
 		Type:       corev1.SecretTypeServiceAccountToken,
 	}
@@ -93,7 +92,7 @@ func addProxy(job *rayv1.RayJob, o Options) error {
 		return err
 	}
 	token := corev1.EnvVar{Name: tokenVariable, ValueFrom: &corev1.EnvVarSource{SecretKeyRef: &corev1.SecretKeySelector{
-		LocalObjectReference: corev1.LocalObjectReference{Name: o.tokenSecret()}, Key: corev1.ServiceAccountTokenKey,
+		Name: o.tokenSecret(), Key: corev1.ServiceAccountTokenKey,
 	}}}
 	cluster := job.Spec.RayClusterSpec
 	pod := &cluster.HeadGroupSpec.Template.Spec

@@ -103,7 +103,7 @@ func (s *session) refresh(ctx context.Context) error {
 		return err
 	}
 	if s.job != nil && s.job.UID != j.UID {
-		return &kube.Error{Status: metav1.Status{Code: http.StatusNotFound, Message: s.job.String() + " was replaced"}}
+		return &kube.Error{Code: http.StatusNotFound, Message: s.job.String() + " was replaced"}
 	}
 	s.job = j
 	return nil

@@ -324,8 +324,9 @@ func (c *standIn) lacksToken(j *job) bool {
 
 func (c *standIn) createJob(w http.ResponseWriter, in object, dryRun bool) {
 	j := convert[*job](in)
+	hasAuthOptions := j.Spec.RayClusterSpec != nil && j.Spec.RayClusterSpec.AuthOptions != nil
 	switch {
-	case c.oldOperator && (j.releasesWorkers() || j.hasStartDeadline() || j.Spec.RayClusterSpec != nil && j.Spec.RayClusterSpec.AuthOptions != nil):
+	case c.oldOperator && (j.releasesWorkers() || j.hasStartDeadline() || hasAuthOptions):
 		reject(w, http.StatusBadRequest, "strict decoding error: unknown field")
 	case c.jobs[j.Name] != nil:
 		reject(w, http.StatusConflict, j.Name+" already exists")
@@ -455,7 +456,7 @@ func (c *standIn) serveRay(w http.ResponseWriter, r *http.Request, cluster *fake
 		os.RemoveAll(c.path(cluster, strings.TrimPrefix(spec.Entrypoint, "rm -rf ")))
 		reply(object{"submission_id": spec.ID})
 	case c.oldBinary && strings.Contains(spec.Entrypoint, "receive-inputs"):
-		cluster.jobs[spec.ID] = &fakeJob{Job: ray.Job{Status: ray.Failed, Message: "unexpected argument receive-inputs"}}
+		cluster.jobs[spec.ID] = &fakeJob{Status: ray.Failed, Message: "unexpected argument receive-inputs"}
 		reply(object{"submission_id": spec.ID})
 	case strings.Contains(spec.Entrypoint, "--token-digest"):
 		c.serveResults(cluster, spec)
@@ -502,7 +503,7 @@ func (c *standIn) serveResults(cluster *fakeCluster, spec ray.JobSpec) {
 	})
 	line := make([]byte, 256)
 	n, _ := r.Read(line)
-	cluster.jobs[spec.ID] = &fakeJob{Job: ray.Job{Status: ray.Running}, log: string(line[:n])}
+	cluster.jobs[spec.ID] = &fakeJob{Status: ray.Running, log: string(line[:n])}
 }
 
 func (c *standIn) write(dir, name string, content any) {
@@ -520,7 +521,7 @@ func (c *standIn) write(dir, name string, content any) {
 // launch starts a Ray job that saves a checkpoint in its first step and ends in its third.
 func (c *standIn) launch(cluster *fakeCluster, id string) {
 	j := convert[*job](c.jobs[cluster.owner])
-	l, rayJob := j.location(), &fakeJob{Job: ray.Job{Status: ray.Running}}
+	l, rayJob := j.location(), &fakeJob{Status: ray.Running}
 	cluster.jobs[id] = rayJob
 	checkpoints := j.config().Run.Checkpoint
 	c.launched = append(c.launched, checkpoints)
