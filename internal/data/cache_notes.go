@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 )
 
-// notes are what tokenizing examples reveals besides the tokens. They are cached
+// notes are what tokenizing reveals besides the tokens. They are cached
 // next to the token file, so that a cache hit reports the same.
 type notes struct {
 	Format     int
@@ -28,7 +28,8 @@ type notes struct {
 	SkippedImages bool   `json:",omitzero"` // see ImageTable.skippedImages
 }
 
-const notesFormat = 3
+// notesFormat also rises when tokens may be wrong under an unchanged key, since a token file without current notes is rebuilt.
+const notesFormat = 4
 
 // omittedParts counts the chats of which the template left out a part.
 type omittedParts struct {
@@ -88,18 +89,13 @@ func (c cache) notesPath(key [32]byte) string {
 
 // saveNotes may fail: the next run then builds the token file again.
 func (c cache) saveNotes(b *builder) {
-	if b.corpus.examples {
-		b.notes.SkippedImages = b.corpus.images.skippedImages()
-		encoded, _ := json.Marshal(b.notes) // cannot fail
-		_ = atomicfile.Write(c.notesPath(b.key), encoded, 0o644)
-	}
+	b.notes.SkippedImages = b.corpus.images.skippedImages()
+	encoded, _ := json.Marshal(b.notes) // cannot fail
+	_ = atomicfile.Write(c.notesPath(b.key), encoded, 0o644)
 }
 
 // loadNotes sets b.notes for a cached token file, and reports whether the cache has them.
 func (c cache) loadNotes(b *builder, t *tokenFile) bool {
-	if !t.examples {
-		return true
-	}
 	b.notes = notes{}
 	encoded, err := os.ReadFile(c.notesPath(b.key))
 	return err == nil && json.Unmarshal(encoded, &b.notes) == nil && b.corpus.images.canReuse(b.notes.SkippedImages) &&

@@ -27,16 +27,29 @@ func someTexts(n int) []string {
 	return texts
 }
 
-// cacheFiles lists the names in a cache directory.
+// cacheFiles lists the names in a cache directory, apart from notes.
 func cacheFiles(t *testing.T, dir string) []string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
 	must(t, err)
 	var list []string
 	for _, e := range entries {
-		list = append(list, e.Name())
+		if filepath.Ext(e.Name()) != ".notes" {
+			list = append(list, e.Name())
+		}
 	}
 	return list
+}
+
+// v0.13.0 could cache wrong tokens if it was built with Go 1.27. It wrote no notes for plain text.
+func TestTokenFileWithoutCurrentNotesIsRebuilt(t *testing.T) {
+	docs := documentsOf(t, 5, someTexts(30)...)
+	s := Settings{SequenceLength: 8, CacheDir: t.TempDir()}
+	first := mustPrepare(t, s, docs, newPairs())
+	must(t, os.Remove(cache{dir: s.CacheDir}.notesPath(first.file.key)))
+	if second := mustPrepare(t, s, docs, newPairs()); second.Stats.Cached || second.Fingerprint != first.Fingerprint {
+		t.Errorf("cached: %t; the fingerprint is %s, want %s", second.Stats.Cached, second.Fingerprint, first.Fingerprint)
+	}
 }
 
 func TestASecondRunTakesItsTokensFromTheCache(t *testing.T) {

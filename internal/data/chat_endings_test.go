@@ -112,7 +112,7 @@ func TestStopTokens(t *testing.T) {
 				o.Index = fresh.Index()
 				indexed, _ := openLogged(t, s, o)
 				for i, d := range []*Data{fresh, cached, withoutNotes, indexed} {
-					if got := stopNames(d); got != c.want || d.Stats.Cached != (i > 0) && (d != withoutNotes || !d.file.examples) {
+					if got := stopNames(d); got != c.want || d.Stats.Cached != (i > 0 && d != withoutNotes) {
 						t.Errorf("opening %d: stops at %q, want %q; cached %v", i, got, c.want, d.Stats.Cached)
 					}
 				}
