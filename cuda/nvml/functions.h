@@ -1,4 +1,4 @@
-// All functions of NVML that go-nvml v0.13.4-1 calls. A test of cmd/gofsdp names those that a newer one calls besides.
+// All functions of NVML that go-nvml v0.13.5-1 calls. A test of cmd/gofsdp names those that a newer one calls besides.
 #ifndef GOFSDP_NVML_FUNCTIONS_H
 #define GOFSDP_NVML_FUNCTIONS_H
 
@@ -33,11 +33,12 @@
   F(nvmlDeviceGetFanControlPolicy_v2) F(nvmlDeviceGetFanSpeed) F(nvmlDeviceGetFanSpeedRPM) \
   F(nvmlDeviceGetFanSpeed_v2) F(nvmlDeviceGetFieldValues) F(nvmlDeviceGetGpcClkMinMaxVfOffset) \
   F(nvmlDeviceGetGpcClkVfOffset) F(nvmlDeviceGetGpuFabricInfo) F(nvmlDeviceGetGpuFabricInfoV) \
-  F(nvmlDeviceGetGpuFabricInfo_v4) F(nvmlDeviceGetGpuInstanceById) F(nvmlDeviceGetGpuInstanceId) \
-  F(nvmlDeviceGetGpuInstancePossiblePlacements) F(nvmlDeviceGetGpuInstancePossiblePlacements_v2) \
-  F(nvmlDeviceGetGpuInstanceProfileInfo) F(nvmlDeviceGetGpuInstanceProfileInfoByIdV) \
-  F(nvmlDeviceGetGpuInstanceProfileInfoV) F(nvmlDeviceGetGpuInstanceRemainingCapacity) F(nvmlDeviceGetGpuInstances) \
-  F(nvmlDeviceGetGpuMaxPcieLinkGeneration) F(nvmlDeviceGetGpuOperationMode) \
+  F(nvmlDeviceGetGpuFabricInfo_v4) F(nvmlDeviceGetGpuFabricInfo_v5) F(nvmlDeviceGetGpuInstanceById) \
+  F(nvmlDeviceGetGpuInstanceId) F(nvmlDeviceGetGpuInstancePossiblePlacements) \
+  F(nvmlDeviceGetGpuInstancePossiblePlacements_v2) F(nvmlDeviceGetGpuInstanceProfileInfo) \
+  F(nvmlDeviceGetGpuInstanceProfileInfoByIdV) F(nvmlDeviceGetGpuInstanceProfileInfoV) \
+  F(nvmlDeviceGetGpuInstanceRemainingCapacity) F(nvmlDeviceGetGpuInstances) \
+  F(nvmlDeviceGetGpuMaxPcieLinkGeneration) F(nvmlDeviceGetGpuOperationMode) F(nvmlDeviceGetGpuUptime_v1) \
   F(nvmlDeviceGetGraphicsRunningProcesses) F(nvmlDeviceGetGraphicsRunningProcesses_v2) \
   F(nvmlDeviceGetGraphicsRunningProcesses_v3) F(nvmlDeviceGetGridLicensableFeatures) \
   F(nvmlDeviceGetGridLicensableFeatures_v2) F(nvmlDeviceGetGridLicensableFeatures_v3) \
@@ -57,9 +58,10 @@
   F(nvmlDeviceGetMinMaxFanSpeed) F(nvmlDeviceGetMinorNumber) F(nvmlDeviceGetModuleId) F(nvmlDeviceGetMultiGpuBoard) \
   F(nvmlDeviceGetName) F(nvmlDeviceGetNumFans) F(nvmlDeviceGetNumGpuCores) F(nvmlDeviceGetNumaNodeId) \
   F(nvmlDeviceGetNvLinkCapability) F(nvmlDeviceGetNvLinkErrorCounter) F(nvmlDeviceGetNvLinkInfo) \
-  F(nvmlDeviceGetNvLinkRemoteDeviceType) F(nvmlDeviceGetNvLinkRemotePciInfo) F(nvmlDeviceGetNvLinkRemotePciInfo_v2) \
-  F(nvmlDeviceGetNvLinkState) F(nvmlDeviceGetNvLinkTelemetrySamples_v1) F(nvmlDeviceGetNvLinkUtilizationControl) \
-  F(nvmlDeviceGetNvLinkUtilizationCounter) F(nvmlDeviceGetNvLinkVersion) F(nvmlDeviceGetNvlinkBwMode) \
+  F(nvmlDeviceGetNvLinkInfo_v3) F(nvmlDeviceGetNvLinkRemoteDeviceType) F(nvmlDeviceGetNvLinkRemotePciInfo) \
+  F(nvmlDeviceGetNvLinkRemotePciInfo_v2) F(nvmlDeviceGetNvLinkState) F(nvmlDeviceGetNvLinkTelemetrySamples_v1) \
+  F(nvmlDeviceGetNvLinkUtilizationControl) F(nvmlDeviceGetNvLinkUtilizationCounter) F(nvmlDeviceGetNvLinkVersion) \
+  F(nvmlDeviceGetNvlinkBwMode) F(nvmlDeviceGetNvlinkNvlePrivateInfo_v1) F(nvmlDeviceGetNvlinkRemapTableInfo_v1) \
   F(nvmlDeviceGetNvlinkSupportedBwModes) F(nvmlDeviceGetOfaUtilization) F(nvmlDeviceGetP2PStatus) \
   F(nvmlDeviceGetPciInfo) F(nvmlDeviceGetPciInfoExt) F(nvmlDeviceGetPciInfo_v2) F(nvmlDeviceGetPciInfo_v3) \
   F(nvmlDeviceGetPcieLinkMaxSpeed) F(nvmlDeviceGetPcieReplayCounter) F(nvmlDeviceGetPcieSpeed) \
@@ -86,26 +88,28 @@
   F(nvmlDeviceGetVgpuSchedulerLog) F(nvmlDeviceGetVgpuSchedulerLog_v2) F(nvmlDeviceGetVgpuSchedulerState) \
   F(nvmlDeviceGetVgpuSchedulerState_v2) F(nvmlDeviceGetVgpuTypeCreatablePlacements) \
   F(nvmlDeviceGetVgpuTypeSupportedPlacements) F(nvmlDeviceGetVgpuUtilization) F(nvmlDeviceGetViolationStatus) \
-  F(nvmlDeviceGetVirtualizationMode) F(nvmlDeviceIsMigDeviceHandle) F(nvmlDeviceModifyDrainState) \
-  F(nvmlDeviceOnSameBoard) F(nvmlDevicePerfMetricsGetSamples_v1) F(nvmlDevicePowerSmoothingActivatePresetProfile) \
-  F(nvmlDevicePowerSmoothingSetState) F(nvmlDevicePowerSmoothingUpdatePresetProfileParam) \
-  F(nvmlDeviceQueryDrainState) F(nvmlDeviceReadPRMCounters_v1) F(nvmlDeviceReadWritePRM_v1) \
-  F(nvmlDeviceRegisterEvents) F(nvmlDeviceRemoveGpu) F(nvmlDeviceRemoveGpu_v2) F(nvmlDeviceResetApplicationsClocks) \
-  F(nvmlDeviceResetGpuLockedClocks) F(nvmlDeviceResetMemoryLockedClocks) F(nvmlDeviceResetNvLinkErrorCounters) \
-  F(nvmlDeviceResetNvLinkUtilizationCounter) F(nvmlDeviceSetAPIRestriction) F(nvmlDeviceSetAccountingMode) \
-  F(nvmlDeviceSetAdaptiveTgpMode_v1) F(nvmlDeviceSetApplicationsClocks) F(nvmlDeviceSetAutoBoostedClocksEnabled) \
-  F(nvmlDeviceSetClockOffsets) F(nvmlDeviceSetComputeMode) F(nvmlDeviceSetConfComputeUnprotectedMemSize) \
-  F(nvmlDeviceSetCpuAffinity) F(nvmlDeviceSetDefaultAutoBoostedClocksEnabled) F(nvmlDeviceSetDefaultFanSpeed_v2) \
+  F(nvmlDeviceGetVirtualizationMode) F(nvmlDeviceIsMigDeviceHandle) F(nvmlDeviceLockNvlinkRemapTable_v1) \
+  F(nvmlDeviceModifyDrainState) F(nvmlDeviceOnSameBoard) F(nvmlDevicePerfMetricsGetSamples_v1) \
+  F(nvmlDevicePowerSmoothingActivatePresetProfile) F(nvmlDevicePowerSmoothingSetState) \
+  F(nvmlDevicePowerSmoothingUpdatePresetProfileParam) F(nvmlDeviceQueryDrainState) F(nvmlDeviceReadPRMCounters_v1) \
+  F(nvmlDeviceReadWritePRM_v1) F(nvmlDeviceRegisterEvents) F(nvmlDeviceRemoveGpu) F(nvmlDeviceRemoveGpu_v2) \
+  F(nvmlDeviceResetApplicationsClocks) F(nvmlDeviceResetGpuLockedClocks) F(nvmlDeviceResetMemoryLockedClocks) \
+  F(nvmlDeviceResetNvLinkErrorCounters) F(nvmlDeviceResetNvLinkUtilizationCounter) F(nvmlDeviceSetAPIRestriction) \
+  F(nvmlDeviceSetAccountingMode) F(nvmlDeviceSetAdaptiveTgpMode_v1) F(nvmlDeviceSetApplicationsClocks) \
+  F(nvmlDeviceSetAutoBoostedClocksEnabled) F(nvmlDeviceSetClockOffsets) F(nvmlDeviceSetComputeMode) \
+  F(nvmlDeviceSetConfComputeUnprotectedMemSize) F(nvmlDeviceSetCpuAffinity) \
+  F(nvmlDeviceSetDefaultAutoBoostedClocksEnabled) F(nvmlDeviceSetDefaultFanSpeed_v2) \
   F(nvmlDeviceSetDramEncryptionMode) F(nvmlDeviceSetDriverModel) F(nvmlDeviceSetEccMode) \
   F(nvmlDeviceSetFanControlPolicy) F(nvmlDeviceSetFanSpeed_v2) F(nvmlDeviceSetGpcClkVfOffset) \
   F(nvmlDeviceSetGpuLockedClocks) F(nvmlDeviceSetGpuOperationMode) F(nvmlDeviceSetHostname_v1) \
   F(nvmlDeviceSetMemClkVfOffset) F(nvmlDeviceSetMemoryLimits_v1) F(nvmlDeviceSetMemoryLockedClocks) \
   F(nvmlDeviceSetMigMode) F(nvmlDeviceSetNvLinkDeviceLowPowerThreshold) F(nvmlDeviceSetNvLinkUtilizationControl) \
-  F(nvmlDeviceSetNvlinkBwMode) F(nvmlDeviceSetNvlinkBwModeAsync_v1) F(nvmlDeviceSetPersistenceMode) \
-  F(nvmlDeviceSetPowerManagementLimit) F(nvmlDeviceSetPowerManagementLimit_v2) F(nvmlDeviceSetPowerMizerMode_v1) \
-  F(nvmlDeviceSetRusdSettings_v1) F(nvmlDeviceSetTemperatureThreshold) F(nvmlDeviceSetVgpuCapabilities) \
-  F(nvmlDeviceSetVgpuHeterogeneousMode) F(nvmlDeviceSetVgpuSchedulerState) F(nvmlDeviceSetVgpuSchedulerState_v2) \
-  F(nvmlDeviceSetVirtualizationMode) F(nvmlDeviceValidateInforom) F(nvmlDeviceVgpuForceGspUnload) \
+  F(nvmlDeviceSetNvlinkBwMode) F(nvmlDeviceSetNvlinkBwModeAsync_v1) F(nvmlDeviceSetNvlinkNvleReady_v1) \
+  F(nvmlDeviceSetPersistenceMode) F(nvmlDeviceSetPowerManagementLimit) F(nvmlDeviceSetPowerManagementLimit_v2) \
+  F(nvmlDeviceSetPowerMizerMode_v1) F(nvmlDeviceSetRusdSettings_v1) F(nvmlDeviceSetTemperatureThreshold) \
+  F(nvmlDeviceSetVgpuCapabilities) F(nvmlDeviceSetVgpuHeterogeneousMode) F(nvmlDeviceSetVgpuSchedulerState) \
+  F(nvmlDeviceSetVgpuSchedulerState_v2) F(nvmlDeviceSetVirtualizationMode) \
+  F(nvmlDeviceSetupNvlinkNvleEncryptionKey_v1) F(nvmlDeviceValidateInforom) F(nvmlDeviceVgpuForceGspUnload) \
   F(nvmlDeviceWorkloadPowerProfileClearRequestedProfiles) F(nvmlDeviceWorkloadPowerProfileGetCurrentProfiles) \
   F(nvmlDeviceWorkloadPowerProfileGetProfilesInfo) F(nvmlDeviceWorkloadPowerProfileSetRequestedProfiles) \
   F(nvmlDeviceWorkloadPowerProfileUpdateProfiles_v1) F(nvmlErrorString) F(nvmlEventSetCreate) F(nvmlEventSetFree) \
@@ -129,10 +133,10 @@
   F(nvmlSystemEventSetFree) F(nvmlSystemEventSetWait) F(nvmlSystemGetCPER_v1) \
   F(nvmlSystemGetConfComputeCapabilities) F(nvmlSystemGetConfComputeGpusReadyState) \
   F(nvmlSystemGetConfComputeKeyRotationThresholdInfo) F(nvmlSystemGetConfComputeSettings) \
-  F(nvmlSystemGetConfComputeState) F(nvmlSystemGetCudaDriverVersion) F(nvmlSystemGetCudaDriverVersion_v2) \
-  F(nvmlSystemGetDriverBranch) F(nvmlSystemGetDriverVersion) F(nvmlSystemGetHicVersion) F(nvmlSystemGetNVMLVersion) \
-  F(nvmlSystemGetNvlinkBwMode) F(nvmlSystemGetProcessName) F(nvmlSystemGetTopologyGpuSet) \
-  F(nvmlSystemRegisterEvents) F(nvmlSystemSetConfComputeGpusReadyState) \
+  F(nvmlSystemGetConfComputeSettings_v2) F(nvmlSystemGetConfComputeState) F(nvmlSystemGetCudaDriverVersion) \
+  F(nvmlSystemGetCudaDriverVersion_v2) F(nvmlSystemGetDriverBranch) F(nvmlSystemGetDriverVersion) \
+  F(nvmlSystemGetHicVersion) F(nvmlSystemGetNVMLVersion) F(nvmlSystemGetNvlinkBwMode) F(nvmlSystemGetProcessName) \
+  F(nvmlSystemGetTopologyGpuSet) F(nvmlSystemRegisterEvents) F(nvmlSystemSetConfComputeGpusReadyState) \
   F(nvmlSystemSetConfComputeKeyRotationThresholdInfo) F(nvmlSystemSetNvlinkBwMode) F(nvmlUnitGetCount) \
   F(nvmlUnitGetDevices) F(nvmlUnitGetFanSpeedInfo) F(nvmlUnitGetHandleByIndex) F(nvmlUnitGetLedState) \
   F(nvmlUnitGetPsuInfo) F(nvmlUnitGetTemperature) F(nvmlUnitGetUnitInfo) F(nvmlUnitSetLedState) \
