@@ -85,7 +85,7 @@ func (r *rendering) sorted(items []Value, key func(Value) Value, reverse Value) 
 	for i, item := range items {
 		keys[i] = keyed{key(item), i}
 	}
-	direction := 1 - 2*boolToInt(r.integer(reverse) != 0)
+	direction := 1 - 2*boolToInt(r.truth(reverse))
 	slices.SortFunc(keys, func(a, b keyed) int { return cmp.Or(direction*r.sortOrder(a.key, b.key), a.at-b.at) })
 	out := make([]Value, len(items))
 	for i, k := range keys {

@@ -162,7 +162,7 @@ func (r *rendering) splitLines(s string, keepEnds bool) (lines []string) {
 
 func splitLinesMethod(c *call) Value {
 	var lines []Value
-	for _, line := range c.splitLines(c.text(c.self), c.integer(c.args[0]) != 0) {
+	for _, line := range c.splitLines(c.text(c.self), c.truth(c.args[0])) {
 		lines = append(lines, line)
 	}
 	return c.sequence(list, lines)

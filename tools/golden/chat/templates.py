@@ -5,13 +5,15 @@ Reads a JSON list of {"source", "row", "variables"} and prints a list of
 """
 
 import json
+import operator
 import sys
 import warnings
+from collections.abc import Iterable
 from datetime import datetime
-from functools import cache
+from functools import cache, reduce
 from typing import Any, NoReturn
 
-from jinja2 import Template, TemplateError, nodes
+from jinja2 import Template, TemplateError, filters, nodes
 from jinja2.ext import Extension, loopcontrols
 from jinja2.parser import Parser
 from jinja2.sandbox import ImmutableSandboxedEnvironment, SandboxedEnvironment
@@ -41,6 +43,13 @@ def strftime_now(format: str) -> str:
     return datetime(2024, 7, 26).strftime(format)
 
 
+def sum_in_order(values: Iterable[Any], start: Any) -> Any:
+    """Python's sum up to 3.11. Later releases round floats otherwise, which must not change a dataset's rows."""
+    if isinstance(start, str):
+        raise TypeError("sum() can't sum strings")
+    return reduce(operator.add, values, start)
+
+
 @cache
 def environment(row: bool) -> SandboxedEnvironment:
     sandbox = SandboxedEnvironment if row else ImmutableSandboxedEnvironment
@@ -66,4 +75,5 @@ def render(case: dict[str, Any]) -> dict[str, str]:
 
 if __name__ == "__main__":
     warnings.simplefilter("ignore")  # about the code that Jinja2 generates
+    vars(filters)["sum"] = sum_in_order
     json.dump([render(case) for case in json.load(sys.stdin.buffer)], sys.stdout)
