@@ -19,7 +19,7 @@ const (
 // in e2e/serving require these versions to be the ones that they run.
 const (
 	converterVersion  = "0.3.24"
-	converterPackages = "torch==2.13.0 transformers==5.24.0 numpy==2.4.6 sentencepiece==0.2.3"
+	converterPackages = "torch==2.16.0 transformers==5.27.1 numpy==2.6.0 sentencepiece==0.2.3"
 	testedServers     = "llama.cpp b9222, Ollama 0.24 and Ollama 0.40"
 
 	converterSource = "llama_cpp_python-" + converterVersion
@@ -149,7 +149,7 @@ func (m Model) writeConversion(p *page) {
 		return
 	}
 	p.paragraph("## Converter")
-	p.paragraph("llama-server and Ollama need a GGUF file. Install llama.cpp's converter once, with Python 3.11 or newer.\n"+
+	p.paragraph("llama-server and Ollama need a GGUF file. Install llama.cpp's converter once, with Python 3.12 or newer.\n"+
 		"These versions were tested together, and with %s. A newer converter may write tensors that a server cannot load.", testedServers)
 	p.code("sh",
 		"python3 -m venv "+converterDir,
