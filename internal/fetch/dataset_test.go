@@ -29,6 +29,7 @@ func newHubFixture(t *testing.T) *hubFixture {
 	for name, value := range map[string]string{
 		"HF_ENDPOINT": server.URL, "HF_HOME": t.TempDir(), "HF_HUB_CACHE": f.cache, "HF_HUB_OFFLINE": "0",
 		"HF_TOKEN": "", "HUGGING_FACE_HUB_TOKEN": "", "HF_TOKEN_PATH": filepath.Join(f.cache, "none"), "HF_HUB_DISABLE_TELEMETRY": "1",
+		"HF_HUB_ETAG_TIMEOUT": "300", // the caller's value may be one that huggingface_hub cannot use
 	} {
 		t.Setenv(name, value)
 	}
