@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -160,9 +161,19 @@ func RayImage(venv string) (NodeOptions, error) {
 	if err != nil {
 		return NodeOptions{}, err
 	}
-	prefix := filepath.Dir(filepath.Dir(python))
+	// The environment may reach its interpreter through another directory, such as one of pyenv's.
+	config, err := os.ReadFile(filepath.Join(venv, "pyvenv.cfg"))
+	if err != nil {
+		return NodeOptions{}, err
+	}
+	_, home, _ := strings.Cut(string(config), "home = ")
+	home, _, _ = strings.Cut(home, "\n")
+	var mounts []Mount
+	for _, dir := range slices.Compact([]string{filepath.Dir(filepath.Dir(python)), filepath.Dir(home), venv}) {
+		mounts = append(mounts, Mount{Source: dir, Target: dir})
+	}
 	return NodeOptions{
-		Mounts: []Mount{{Source: prefix, Target: prefix}, {Source: venv, Target: venv}},
+		Mounts: mounts,
 		Env: []string{
 			"PATH=" + filepath.Join(venv, "bin") + ":" + SystemPath,
 			"RAY_USAGE_STATS_ENABLED=0",
