@@ -16,7 +16,9 @@ func TestReferenceDocs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	switch intro, got, _ := strings.Cut(string(content), marker); {
+	switch intro, got, found := strings.Cut(string(content), marker); {
+	case !found:
+		t.Errorf("%s lacks the line %q after its introduction", page, marker)
 	case got == markdown():
 	case !*rewrite:
 		t.Errorf("%s is out of date; run make docs", page)
