@@ -87,7 +87,7 @@ func (s *suite) expectClosed(t *testing.T, status rayv1.RayJobStatus, openMetric
 	check(t, err)
 	writeFile(t, other.Path("/root/ports.py"), string(script))
 	command := "python3 /root/ports.py " + strings.Join(addresses, " ")
-	rayVersion := version.MustParseGeneric(shell(t, other, "python3 -c 'import ray; print(ray.__version__)'"))
+	rayVersion := version.MustParseGeneric(shell(t, other, "python3 -c 'import ray; print(ray.__version__, end=\"\")'"))
 	openMetrics = openMetrics || rayVersion.LessThan(version.MajorMinor(2, 61))
 	open := shell(t, other, command)
 	metrics := regexp.MustCompile(`(?m)^metrics .*\n?`)
