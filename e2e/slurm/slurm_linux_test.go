@@ -70,13 +70,12 @@ func TestSlurmTimeLimitSavesCheckpoint(t *testing.T) {
 	c.run("grep SIGUSR1 runs/limited/run.json; ls -d runs/limited/checkpoint_*")
 }
 
-func TestSlurmTasksGetWarning(t *testing.T) {
+func TestSlurmSeveralTasksAreRefused(t *testing.T) {
 	c := newCluster(t)
 	c.writeConfig("--model ./small --set train.steps=1 --set train.drift=false")
-	for tasks, want := range map[int]int{1: 0, 2: 2} {
-		out := c.run(fmt.Sprintf("srun --ntasks=%d gofsdp train run.yaml", tasks))
-		if got := strings.Count(out, "warning: srun started"); got != want {
-			t.Errorf("%d tasks print %d warnings, want %d:\n%s", tasks, got, want, out)
-		}
+	c.run("srun --ntasks=1 gofsdp train run.yaml")
+	out := c.run("srun --ntasks=2 gofsdp train run.yaml || echo status $?")
+	if !strings.Contains(out, "srun started 2 processes") || !strings.HasSuffix(out, "status 2") {
+		t.Errorf("two tasks were not refused:\n%s", out)
 	}
 }
