@@ -38,7 +38,7 @@ CASES = {
     "lora-merger": Case(f"{LORA} unfreeze=[visual.merger]", r"visual\.merger", DECODER),
     "aligner": Case("unfreeze=[visual.merger,visual.deepstack_merger_list]", f"{DECODER}|merger"),
     "adapted-mergers": Case(f"{LORA} vision.train=true freeze=[visual.blocks]", adapted=f"{DECODER}|merger"),
-    "frozen-llm": Case("vision.train=true freeze=[decoder]", "visual"),
+    "frozen-llm": Case("vision.train=true vision.lr=0 freeze=[decoder]", "visual"),  # the derived rate is lower
     "lora-frozen-llm": Case(f"{LORA} vision.train=true freeze=[decoder]", adapted="visual"),
     "lora-encoder": Case(f"{LORA} unfreeze=[visual]", "visual", DECODER),
     "one-block": Case("freeze=[decoder] unfreeze=[layers.1]", r"layers\.1\."),
