@@ -105,8 +105,9 @@ func newImage(t *testing.T, wheels, program string) *image {
 	m.must(os.Symlink(compatFile, root+imageCUDA+"/compat/libcuda.so.1"))
 
 	// What all of those stand on is this system's.
-	m.systemLibraries(program, filepath.Join(wheels, "nvidia/nccl/lib/libnccl.so.2"), filepath.Join(wheels, "nvidia/cu13/lib/libcublas.so.13"))
-	m.must(os.WriteFile(root+"/etc/ld.so.conf", []byte(imageSystem+"\n"), 0o644)) // Amazon Linux has it built in
+	dirs := m.systemLibraries(program, filepath.Join(wheels, "nvidia/nccl/lib/libnccl.so.2"), filepath.Join(wheels, "nvidia/cu13/lib/libcublas.so.13"))
+	dirs = slices.Insert(dirs, 0, imageSystem) // Amazon Linux has it built in
+	m.must(os.WriteFile(root+"/etc/ld.so.conf", []byte(strings.Join(dirs, "\n")+"\n"), 0o644))
 	m.index()
 	return m
 }
@@ -139,8 +140,9 @@ func (m *image) compile(name, source string, flags ...string) {
 	}
 }
 
-// systemLibraries puts what files need of this system's libraries where the loader has them here.
-func (m *image) systemLibraries(files ...string) {
+// systemLibraries puts what files need of this system's libraries where the loader has them here, and returns their directories.
+// A separately installed GCC has a directory that the loader does not search by itself.
+func (m *image) systemLibraries(files ...string) (dirs []string) {
 	m.t.Helper()
 	text, err := exec.Command("ldd", files...).Output()
 	if err != nil {
@@ -152,10 +154,12 @@ func (m *image) systemLibraries(files ...string) {
 			if strings.HasPrefix(word, "/") && !strings.HasSuffix(word, ":") && !strings.Contains(word, "site-packages") {
 				if _, err := os.Stat(m.root + word); err != nil {
 					m.copy(word, word)
+					dirs = append(dirs, filepath.Dir(word))
 				}
 			}
 		}
 	}
+	return dirs
 }
 
 // confined is what starts a process in the image: as root by chroot alone, else in a user namespace of its own.
