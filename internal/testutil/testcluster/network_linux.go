@@ -88,7 +88,7 @@ func (n *Network) removeHost(name string) error {
 
 // Command returns a command that runs on the bridge, with the host's files.
 func (n *Network) Command(name string, args ...string) *exec.Cmd {
-	return exec.Command("nsenter", append([]string{"--target", n.holder.pid, "--net", name}, args...)...)
+	return exec.Command("nsenter", append([]string{"--target", n.holder.pid(), "--net", name}, args...)...)
 }
 
 // Listen opens a TCP listener on the bridge, for example at BridgeIP + ":0".
@@ -107,7 +107,7 @@ func (n *Network) DialContext(ctx context.Context, network, address string) (net
 
 // inNetwork calls open on a thread that is in the network's namespace.
 func (n *Network) inNetwork[T any](open func() (T, error)) (socket T, err error) {
-	inside, err := os.Open("/proc/" + n.holder.pid + "/ns/net")
+	inside, err := os.Open("/proc/" + n.holder.pid() + "/ns/net")
 	if err != nil {
 		return socket, err
 	}
@@ -129,9 +129,12 @@ func (n *Network) inNetwork[T any](open func() (T, error)) (socket T, err error)
 // holder is a shell that keeps namespaces alive until its stdin closes. As PID 1
 // of a node it also reaps orphans.
 type holder struct {
-	pid  string
+	id   atomic.Int64
 	kill func() // returns once the namespaces' processes are gone
 }
+
+// pid returns the holder's process ID. After kill that is 0, because another process may have got the ID.
+func (h *holder) pid() string { return strconv.FormatInt(h.id.Load(), 10) }
 
 // startHolder runs the setup script in new namespaces and waits for it to finish.
 func startHolder(namespaces uintptr, setup string, args ...string) (*holder, error) {
@@ -151,10 +154,13 @@ func startHolder(namespaces uintptr, setup string, args ...string) (*holder, err
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	h := &holder{pid: strconv.Itoa(cmd.Process.Pid), kill: sync.OnceFunc(func() {
+	h := new(holder)
+	h.id.Store(int64(cmd.Process.Pid))
+	h.kill = sync.OnceFunc(func() {
+		h.id.Store(0)
 		stdin.Close()
 		cmd.Wait()
-	})}
+	})
 	if _, err := bufio.NewReader(stdout).ReadString('\n'); err != nil {
 		h.kill()
 		return nil, fmt.Errorf("namespace setup failed: %s", &stderr)

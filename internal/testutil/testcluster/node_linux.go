@@ -86,7 +86,7 @@ func (n *Network) AddNode(name string, o NodeOptions) (*Node, error) {
 	}
 	n.t.Cleanup(node.Kill)
 	if err := run(n.Command("ip", "link", "add", node.port, "up", "master", "br0",
-		"type", "veth", "peer", "name", "eth0", "netns", node.holder.pid)); err != nil {
+		"type", "veth", "peer", "name", "eth0", "netns", node.holder.pid())); err != nil {
 		return nil, err
 	}
 	if err := run(node.Command("sh", "-ec", "ip link set lo up; ip address add "+node.IP+"/24 dev eth0; ip link set eth0 up")); err != nil {
@@ -99,7 +99,7 @@ func (n *Network) AddNode(name string, o NodeOptions) (*Node, error) {
 // caller may append to its Env. Its Process is a wrapper that does not forward
 // signals: use [Node.Signal].
 func (n *Node) Command(name string, args ...string) *exec.Cmd {
-	enter := []string{"--target", n.holder.pid, "--net", "--mount", "--pid", "--ipc", "--uts", "/usr/bin/env", "--chdir=/root", name}
+	enter := []string{"--target", n.holder.pid(), "--net", "--mount", "--pid", "--ipc", "--uts", "/usr/bin/env", "--chdir=/root", name}
 	cmd := exec.Command("nsenter", append(enter, args...)...)
 	cmd.Env = append(cmd.Env, n.env...)
 	return cmd
@@ -129,7 +129,7 @@ type Process struct {
 // Processes lists the node's processes; there are none after Kill.
 func (n *Node) Processes() []Process {
 	var list []Process
-	files, _ := filepath.Glob("/proc/" + n.holder.pid + "/root/proc/[0-9]*/cmdline")
+	files, _ := filepath.Glob("/proc/" + n.holder.pid() + "/root/proc/[0-9]*/cmdline")
 	for _, file := range files {
 		// Zombies have an empty command line.
 		if text, _ := os.ReadFile(file); len(text) > 0 {
@@ -142,7 +142,7 @@ func (n *Node) Processes() []Process {
 
 // ProcFile returns the content of /proc/PID/name, or "" if the process is gone.
 func (n *Node) ProcFile(pid int, name string) string {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%s/root/proc/%d/%s", n.holder.pid, pid, name))
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%s/root/proc/%d/%s", n.holder.pid(), pid, name))
 	return string(text)
 }
 
