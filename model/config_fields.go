@@ -6,7 +6,6 @@ import (
 	"encoding/json/jsontext"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -30,45 +29,24 @@ type fields struct {
 
 // readFields reads text, which must be one JSON object. A field that appears twice is a mistake.
 func readFields(text []byte, name, where string) (*fields, error) {
+	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(json.RawMessage))); ok {
+		line := 1 + bytes.Count(text[:syntax.Offset], []byte("\n"))
+		return nil, fmt.Errorf("%s:%d: not valid JSON: %w", name, line, syntax)
+	}
+	// The text is valid, so no read fails.
 	d := jsontext.NewDecoder(bytes.NewReader(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
-	fail := func(err error) (*fields, error) {
-		at := int(d.InputOffset())
-		if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
-			at, err = int(syntax.ByteOffset), syntax.Err
-		}
-		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			at, err = len(text), errors.New("unexpected end of file")
-		}
-		line := 1 + bytes.Count(text[:min(at, len(text))], []byte("\n"))
-		return nil, fmt.Errorf("%s:%d: not valid JSON: %w", name, line, err)
+	if open, _ := d.ReadToken(); open.Kind() != jsontext.KindBeginObject {
+		return nil, fmt.Errorf("%s:1: not valid JSON: expected an object", name)
 	}
 	f := &fields{name: name, where: where, raw: map[string]json.RawMessage{}, doubted: map[string]bool{}}
-	switch open, err := d.ReadToken(); {
-	case err != nil:
-		return fail(err)
-	case open.Kind() != jsontext.KindBeginObject:
-		return fail(errors.New("expected an object"))
-	}
-	for d.PeekKind() != jsontext.KindEndObject {
-		token, err := d.ReadToken()
-		if err != nil {
-			return fail(err)
-		}
+	for d.PeekKind() == jsontext.KindString {
+		token, _ := d.ReadToken()
 		key := token.String()
-		value, err := d.ReadValue()
-		if err != nil {
-			return fail(err)
-		}
+		value, _ := d.ReadValue()
 		if first, twice := f.raw[key]; twice {
 			f.wrong(key, "appears twice: %s and %s", short(first), short(value))
 		}
 		f.raw[key] = value.Clone()
-	}
-	if _, err := d.ReadToken(); err != nil {
-		return fail(err)
-	}
-	if _, err := d.ReadToken(); err != io.EOF {
-		return fail(errors.New("trailing data after the object"))
 	}
 	return f, nil
 }

@@ -284,10 +284,12 @@ func TestWhatWouldChangeTheNumbersIsRefusedByNameAndValue(t *testing.T) {
 		"a spread above one":                {with(leastQwen2, `"initializer_range": 2`), `initializer_range: 2 is not between 0 and 1`},
 		"scaling that is no object":         {with(leastQwen2, `"rope_scaling": 8`), `rope_scaling: 8 is not an object`},
 		"a list":                            {`[]`, `config.json:1: not valid JSON: expected an object`},
-		"half a file":                       {"{\"model_type\":\n \"qwen2\",\n", `config.json:3: not valid JSON: unexpected end of file`},
-		"a comma too many":                  {"{\"model_type\": \"qwen2\",\n}", `config.json:1: not valid JSON: invalid character ','`},
-		"a second object":                   {leastQwen2 + "{}", `config.json:1: not valid JSON: trailing data after the object`},
-		"an empty file":                     {"", `config.json:1: not valid JSON: unexpected end of file`},
+		"half a file":                       {"{\"model_type\":\n \"qwen2\",\n", `config.json:3: not valid JSON: unexpected end of JSON input`},
+		"a comma too many":                  {"{\"model_type\": \"qwen2\",\n}", `config.json:2: not valid JSON: invalid character '}'`},
+		"a comma too many in a list":        {"{\"a\": [1,\n]}", `config.json:2: not valid JSON: invalid character ']' looking for`},
+		"a brace too many":                  {"{}\n}", `config.json:2: not valid JSON: invalid character '}' after top-level value`},
+		"a second object":                   {leastQwen2 + "{}", `config.json:1: not valid JSON: invalid character '{' after top-level value`},
+		"an empty file":                     {"", `config.json:1: not valid JSON: unexpected end of JSON input`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := ParseConfig([]byte(test.file), "config.json")
