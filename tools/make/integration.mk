@@ -76,7 +76,7 @@ test-python: need-go need-cc ## Test the embedded Python on Python 3.15; FULL=1 
 	@mkdir -p .cache/newest-python
 	python=$$(python3.15 -c 'import sys; print(sys.executable)') && ln -sf "$$python" .cache/newest-python/python3
 	$(test-on-newest-python) ./internal/rl/reward ./internal/rl/endpoint ./internal/rl/pydeps ./internal/data/videofile
-	$(test-on-newest-python) -run '^Test(Notebook|ProxyForwards)' ./internal/initconfig/recipe ./deploy
+	$(test-on-newest-python) -run '^Test(Notebook|ScriptRewardsWithNewSyntax|ProxyForwards)' ./internal/initconfig/recipe ./deploy
 
 .PHONY: test-s3
 test-s3: need-go need-cc .cache/s3/ready ## Test s3:// storage against SeaweedFS on loopback (micromamba, network once)

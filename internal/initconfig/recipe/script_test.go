@@ -335,6 +335,17 @@ if __name__ == "__main__":
 	}
 }
 
+// The writer of rewards needs no trainer, so make test-python also runs this on the newest Python.
+func TestScriptRewardsWithNewSyntax(t *testing.T) {
+	if exec.Command("python3", "-c", "import annotationlib").Run() != nil {
+		t.Skip("needs Python 3.14 as python3")
+	}
+	output, err := exec.CommandContext(t.Context(), "python3", "-B", "testdata/new_syntax.py", t.TempDir()).CombinedOutput()
+	if string(output) != "[6.0]\n" {
+		t.Errorf("got the error %v and the output %s, want the score 6", err, output)
+	}
+}
+
 func TestScriptRewardsScoreAsTheOriginals(t *testing.T) {
 	for _, release := range []string{"latest", "0.22"} {
 		t.Run(release, func(t *testing.T) {

@@ -305,6 +305,7 @@ BOTH = {"counter": Counter, "plain": lambda: Plain()}
 NUMBER = 3
 def untyped(x): "Doc."
 def undescribed(x: int): "Doc."
+def forward(x: "Missing"): "Doc."
 def custom(x: Plain): "Doc.\nArgs:\n x: A value."
 def turns(completions, environments, **_):
     return [100 * len(c) + e.serial for c, e in zip(completions, environments)]
@@ -391,6 +392,7 @@ func TestInvalidToolsAndEnvironments(t *testing.T) {
 		"e.py:shared":      "another tool is also named shared",
 		"e.py:Plain":       "name a function, or use environment_factory",
 		"e.py:untyped":     "its argument x has no type hint",
+		"e.py:forward":     "name 'Missing' is not defined; import that name outside TYPE_CHECKING",
 		"e.py:undescribed": "its docstring does not describe x",
 		"e.py:custom":      "its argument x: JSON has no type for <class 'e.Plain'>",
 	} {

@@ -43,9 +43,9 @@ def changed_options(writer: Writer, hint: str, holder: Any, defaults: dict[str, 
 def dataclass_fields(writer: Writer, cls: Any) -> dict[str, str]:
     """Returns the statement of each field that a dataclass does not inherit."""
     statements = {}
-    for name in inspect.get_annotations(cls):
-        field = cls.__dataclass_fields__.get(name)
-        if field and field._field_type.name != "_FIELD_CLASSVAR":
+    inherited = [field for base in cls.__mro__[1:] for field in vars(base).get("__dataclass_fields__", {}).values()]
+    for name, field in cls.__dataclass_fields__.items():
+        if field not in inherited and field._field_type.name != "_FIELD_CLASSVAR":
             module = writer.module("dataclasses")
             annotation = f"{module}.InitVar" if field._field_type.name == "_FIELD_INITVAR" else "object"
             statements[name] = f"{name}: {annotation} = {module}.field({changed_options(writer, name, field, FIELD_DEFAULTS)})"

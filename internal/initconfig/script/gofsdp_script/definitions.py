@@ -35,7 +35,20 @@ class Variable:
 
 
 def global_variable(namespace: dict[str, Any], name: str) -> Variable:
-    return Variable(id(namespace), name, namespace.get(name, UNBOUND))
+    value: Any = namespace.get(name, UNBOUND)
+    if type(value).__name__ == "lazy_import":  # types.LazyImportType of Python 3.15
+        try:
+            value = value.resolve()
+        except Exception as error:
+            raise Unwritable(f"its lazy import of {name} raises {type(error).__name__}") from error
+    return Variable(id(namespace), name, value)
+
+
+def defaults_of(function: Any) -> dict[str, Any]:
+    """Returns the default of each parameter that has one. inspect.signature would fail on an undefined name in an annotation."""
+    values, count = function.__defaults__ or (), function.__code__.co_argcount
+    names = function.__code__.co_varnames[count - len(values) : count]
+    return dict(zip(names, values, strict=True)) | (function.__kwdefaults__ or {})
 
 
 def is_own_module(value: Any) -> bool:

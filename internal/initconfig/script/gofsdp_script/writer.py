@@ -8,7 +8,6 @@ import builtins
 import collections
 import functools
 import importlib
-import inspect
 import keyword
 import logging
 import math
@@ -21,7 +20,7 @@ from types import FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
 from . import classes, credentials, guards, origin, reward_tokenizers, session
-from .definitions import UNBOUND, Definition, Relocator, Unwritable, Variable, is_own_module
+from .definitions import UNBOUND, Definition, Relocator, Unwritable, Variable, defaults_of, is_own_module
 
 IMMUTABLE = (type(None), bool, int, float, str, bytes, range, tuple, frozenset)
 
@@ -242,8 +241,7 @@ class Writer:
             has_own_name = self.names.get(id(sys.modules[package])) == package  # which an import statement assigns
             if package not in guards.LOGGERS:
                 self.imports.add(f"import {submodule}" if has_own_name else f"__import__({submodule!r})")
-        parameters = inspect.signature(function, follow_wrapped=False).parameters.values()
-        defaults = {p.name: self.express(p.name, p.default) for p in parameters if p.default is not p.empty}
+        defaults = {name: self.express(name, value) for name, value in defaults_of(function).items()}
         parsed = {name: ast.parse(source, mode="eval").body for name, source in defaults.items()}
         node.args.defaults = [parsed[p.arg] for p in node.args.posonlyargs + node.args.args if p.arg in parsed]
         node.args.kw_defaults = [parsed.get(p.arg) for p in node.args.kwonlyargs]

@@ -100,7 +100,11 @@ def describe_tool(name: str, function: Any) -> dict[str, Any]:
     docstring = (inspect.getdoc(function) or "").strip()
     if not docstring:
         raise SchemaError("it has no docstring; add one that tells the model what the tool does")
-    hints, descriptions = typing.get_type_hints(function), parse_arguments(docstring)
+    try:
+        hints = typing.get_type_hints(function)
+    except NameError as error:
+        raise SchemaError(f"its type hints cannot be read: {error}; import that name outside TYPE_CHECKING") from None
+    descriptions = parse_arguments(docstring)
     properties, required = {}, []
     for argument, parameter in inspect.signature(function).parameters.items():
         if argument not in hints:
