@@ -37,7 +37,7 @@ func (s *suite) trainedTower(t *testing.T) {
 	writeFile(t, dir+"/rows.jsonl", strings.Join(rows[8:], "\n"))
 	s.run(t, home+`printf '{"messages": [{"role": "user", "content": "%s?"}, {"role": "assistant", "content": "1"}]}\n' {1..60} >base.jsonl
 		echo '{model: random, data: {path: [base.jsonl], sequence_length: 64, holdout: 0},
-  train: {steps: 20, batch: 1, lr: 0.01, baseline: none}, scaling: {threads: 1}}' >base.yaml
+  train: {steps: 20, batch: 1, lr: 0.01, baseline: none, export: bf16}, scaling: {threads: 1}}' >base.yaml
 		gofsdp train base.yaml; mv runs/*/model base; rm -r runs random`)
 	log := s.start(t, home+`gofsdp init tower.yaml --model ./base --data rows.jsonl --train-vision \
 			--set data.validation=held-out.jsonl --set train.steps=3 --set train.lr=0.005
