@@ -37,11 +37,12 @@ func writeChats(t *testing.T, rows, tokens int) {
 // vision and mtp tensors, which are downloaded too.
 func initFromHub(t *testing.T, name string, o Options, edits ...func(dir string)) (_ *Config, printed string) {
 	shape, _ := model.Builtin(name)
-	file := shape.JSON()
+	var decoder map[string]any
+	must(t, json.Unmarshal(shape.JSON(), &decoder))
+	decoder["dtype"] = "bfloat16"
+	file, _ := json.Marshal(decoder)
 	if shape.Recurrent() {
-		var decoder map[string]any
-		must(t, json.Unmarshal(file, &decoder))
-		decoder["mtp_num_hidden_layers"], decoder["dtype"] = 1, "bfloat16"
+		decoder["mtp_num_hidden_layers"] = 1
 		file, _ = json.Marshal(map[string]any{
 			"model_type": strings.TrimSuffix(decoder["model_type"].(string), "_text"), "tie_word_embeddings": shape.Tied,
 			"text_config": decoder, "vision_config": map[string]int{"out_hidden_size": shape.Hidden},
