@@ -72,7 +72,7 @@ func TestLongSequencesArePlannedToFit(t *testing.T) {
 
 func TestExpertsArePlannedToFit(t *testing.T) {
 	testtier.Long(t)
-	for name, want := range map[string]float64{"qwen3-30b-a3b": 1.1, "qwen3.5-35b-a3b": 1.3} {
+	for name, want := range map[string]float64{"qwen3-30b-a3b": 1.1, "qwen3.5-35b-a3b": 1.2} {
 		t.Run(name, func(t *testing.T) {
 			if name != "qwen3-30b-a3b" {
 				testtier.Full(t)
