@@ -10,7 +10,7 @@ cd "$clone"
 
 cp tools/unpinned/requirements.txt tools/golden/model/requirements.txt
 printf '%s\n' 'ray[default]' pip >tools/ray/requirements.txt
-make .venv/model/ready .venv/ray/ready
+make tools .venv/model/ready .venv/ray/ready
 ln -s model .venv/trl # these add packages to model, which has them all here
 ln -s model .venv/pixels
 for name in model ray; do
