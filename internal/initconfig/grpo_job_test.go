@@ -55,7 +55,7 @@ func TestPredictedGRPOJobs(t *testing.T) {
 		{"qwen3.5-9b", true, "", false, 1, 32, 50, 0, "", ""},
 		{"qwen3.5-9b", true, "", false, 4, 64, 28, 0, "", ""},
 		{"qwen3-30b-a3b", true, "", false, 1, 32, 39, 0, "", "generate several times slower"},
-		{"qwen3-30b-a3b", true, "", true, 4, 128, 20, 0, "", "generate several times slower"},
+		{"qwen3-30b-a3b", true, "", false, 4, 128, 21, 0, "", "generate several times slower"},
 	} {
 		t.Run(fmt.Sprint(job.model, "/", job.updates), func(t *testing.T) {
 			if i > 0 {

@@ -78,6 +78,7 @@ func TestStepCountIsSimilarOnAnyRanks(t *testing.T) {
 				passage = randomText(r, 100, spread)
 			}
 			question := passage + randomText(r, mean, spread)
+			question = question[:min(len(question), 1300)] // with a system prompt, a longer one may exceed the model's context
 			if row >= rows {
 				question = randomText(r, 400, 0)
 			}
