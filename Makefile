@@ -33,9 +33,9 @@ CC := $(firstword $(foreach c,gcc clang cc,$(if $(shell command -v $(c)),$(c))))
 endif
 export CC
 
-# Silence the deprecation warnings from go-nvml, and on macOS Clang's warnings of loops that it cannot unroll.
+# Silence the deprecation warnings from go-nvml, and Clang's warnings of loops that it cannot unroll.
 # There is no -g, which makes the kernels take half as long again to compile; add it to debug C.
-export CGO_CFLAGS ?= -O2 -Wno-deprecated-declarations$(if $(ON_LINUX),, -Wno-pass-failed)
+export CGO_CFLAGS ?= -O2 -Wno-deprecated-declarations$(if $(if $(ON_LINUX),$(findstring clang,$(CC)),macOS), -Wno-pass-failed)
 
 ARGS ?=
 BASE ?= $(shell git rev-parse -q --verify origin/main || echo main)
