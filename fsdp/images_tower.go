@@ -82,7 +82,7 @@ func (p *Plan) towerBuffers(level detail) {
 	t, largest := &p.tower, p.Images.MaxTokens
 	t.Tower = vision.Tower{
 		Vision: p.Images.Vision, Out: p.Model.Hidden, Type: p.Type, GPU: p.GPU,
-		Adapters: map[string]model.AdapterModule{}, Trains: p.Trains,
+		Adapters: map[string]model.AdapterModule{},
 	}
 	_, modules := p.adapterModules()
 	for _, m := range modules {

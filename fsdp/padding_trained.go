@@ -26,7 +26,7 @@ func (o *Options) bucket(targets int) int { return max(targets-1, 0) / o.bucketR
 // bucketSize returns the number of rows in a row-count bucket.
 func (o *Options) bucketSize(bucket int) int { return min((bucket+1)*o.bucketRows(), o.Seqs*o.SeqLen) }
 
-// OnRows implements model.rowEmitter. Until end is called, emitted steps are marked as working on
+// OnRows implements model.Emitter. Until end is called, emitted steps are marked as working on
 // rows [first,first+n) of the reordered micro-batch.
 func (b *builder) OnRows(first, n int) (end func()) {
 	previous := b.rows

@@ -53,7 +53,7 @@ func (p *Plan) program(name string, emit func(*builder)) Program {
 	return prog
 }
 
-// AppliesTemperature implements model.temperatureEmitter.
+// AppliesTemperature implements model.Emitter.
 func (b *builder) AppliesTemperature() bool { return b.tempered }
 
 // Weight implements model.Emitter.

@@ -23,7 +23,7 @@ func (p *Plan) addRowWeightBuffers(rows int) {
 	p.rowWeights.weights = p.exchange("row weights", Inputs, field{name: "row weights", typ: device.F32, n: rows})[0]
 }
 
-// WeightRows implements model.weightEmitter.
+// WeightRows implements model.Emitter.
 func (b *builder) WeightRows(forward func(losses device.Tensor)) (scale func(name string, x device.Tensor) device.Tensor) {
 	w := b.plan.rowWeights
 	if w.weights.Absent() {

@@ -128,7 +128,7 @@ func (p *Plan) addAdapter() {
 	p.addUnitStates(p.Offload.onlyOptimizer())
 }
 
-// Adapters implements model.adapterEmitter.
+// Adapters implements model.Emitter.
 func (b *builder) Adapters() *model.AdapterOperands { return b.plan.adapters }
 
 // joinsAdapters reports whether adapters with the same input share GEMMs. That saves memory traffic, which
@@ -141,7 +141,7 @@ func (o *Options) keepsLowRank() bool {
 	return o.joinsAdapters() && 0 < o.RecomputeBlocks && o.RecomputeBlocks < o.Model.Layers-o.firstTrainedBlock()
 }
 
-// Transposition implements model.joiningEmitter.
+// Transposition implements model.Emitter.
 func (b *builder) Transposition(rows, columns int) device.Tensor {
 	return b.plan.transposition(rows, columns)
 }

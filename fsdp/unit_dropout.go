@@ -8,7 +8,7 @@ type dropoutState struct {
 	prefixes []uint64 // by length: the hashes of the latest row's prefixes
 }
 
-// DropoutRate implements model.dropoutEmitter.
+// DropoutRate implements model.Emitter.
 func (b *builder) DropoutRate() float64 { return b.dropout }
 
 // SetDropoutStep selects the masks of Options.Dropout for the micro-batches that follow. Call it before each step.

@@ -6,7 +6,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// NF4 implements model.quantizedEmitter.
+// NF4 implements model.Emitter.
 func (b *builder) NF4(param string) (codes, absmax device.Tensor) {
 	s := b.plan.slot(param)
 	if stored := b.plan.states[s.Unit].locate(s, b.vectors(s)); len(stored) == 2 {

@@ -138,7 +138,7 @@ func (b *builder) fuseNF4(rows int) {
 	}
 }
 
-// OneGroup implements model.quantizedEmitter.
+// OneGroup implements model.Emitter.
 func (b *builder) OneGroup() device.Tensor { return b.oneGroup }
 
 // grad returns scratch memory, because the norm kernels always compute their weight's gradient.

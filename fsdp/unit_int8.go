@@ -67,7 +67,7 @@ func (f *frozenUnit) locateInt8(shards []device.Tensor, at, n int64) []device.Te
 	return stored
 }
 
-// Int8 implements model.int8Emitter.
+// Int8 implements model.Emitter.
 func (b *builder) Int8(param string) (codes, scales device.Tensor) {
 	if !b.plan.Int8 {
 		return codes, scales
@@ -80,7 +80,7 @@ func (b *builder) Int8(param string) (codes, scales device.Tensor) {
 	return codes, scales
 }
 
-// EmitInt8 implements model.int8Emitter.
+// EmitInt8 implements model.Emitter.
 func (b *builder) EmitInt8(cut string, op device.Op) {
 	switch o := op.(type) {
 	case *device.MatMulInt8:

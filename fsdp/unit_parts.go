@@ -44,7 +44,7 @@ func (o *Options) Trains(param string) bool {
 	return o.Adapter == nil && !o.FrozenWeights
 }
 
-// Trains implements model.freezingEmitter.
+// Trains implements model.Emitter.
 func (b *builder) Trains(param string) bool { return b.plan.Trains(param) }
 
 // TrainsDecoder reports whether Trains holds for any of the decoder's parameters.

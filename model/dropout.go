@@ -9,28 +9,15 @@ import (
 // LoRA's dropout masks an adapter's input x: before A, again for A's gradient, and in the adapter's term of the
 // gradient of x. No mask is stored. Adapters with the same input share one, so that they can still be joined.
 
-// dropoutEmitter is an Emitter whose adapters may have dropout. Inputs.RowKeys is then present.
-type dropoutEmitter interface {
-	// DropoutRate returns the probability of dropping an element in the program being emitted.
-	DropoutRate() float64
-}
-
 // droppedInput is the latest result of linear.dropInput.
 type droppedInput struct {
 	cut       string
 	x, masked device.Tensor
 }
 
-func (c *call) dropoutRate() float64 {
-	if d, ok := c.Emitter.(dropoutEmitter); ok {
-		return d.DropoutRate()
-	}
-	return 0
-}
-
 // dropInput returns x as the linear's adapter sees it.
 func (l *linear) dropInput(c *call, x device.Tensor) device.Tensor {
-	if c.dropoutRate() == 0 {
+	if c.DropoutRate() == 0 {
 		return x
 	}
 	if c.dropped.x != x || c.dropped.cut != l.cut {
@@ -42,7 +29,7 @@ func (l *linear) dropInput(c *call, x device.Tensor) device.Tensor {
 
 // dropGradient writes the adapter's term of its input's gradient to dx, or adds it there. emitTerm does the same without dropout.
 func (l *linear) dropGradient(c *call, dx device.Tensor, add bool, emitTerm func(dx device.Tensor, add bool)) {
-	if c.dropoutRate() == 0 {
+	if c.DropoutRate() == 0 {
 		emitTerm(dx, add)
 		return
 	}
@@ -53,7 +40,7 @@ func (l *linear) dropGradient(c *call, dx device.Tensor, add bool, emitTerm func
 
 // mask emits the dropout of the linear's input. Its seed identifies the block and the input.
 func (l *linear) mask(c *call, x, out device.Tensor, add bool) {
-	cut, rate := l.cut+".dropout", c.dropoutRate()
+	cut, rate := l.cut+".dropout", c.DropoutRate()
 	keys := c.in.RowKeys
 	gather := func(index device.Tensor) {
 		op := &device.GatherRows{Src: keys, Index: index, Rows: int(index.Len), Dim: 1, SrcRows: c.Rows()}

@@ -2,18 +2,6 @@ package model
 
 import "github.com/gofsdp/gofsdp/device"
 
-// freezingEmitter is an Emitter whose parameters may be frozen. It removes operations that contribute
-// to no trained parameter's gradient, and its Grad returns scratch memory for a frozen one.
-type freezingEmitter interface {
-	Trains(param string) bool
-}
-
-// trains reports whether one of the model's own parameters needs a gradient.
-func trains(e Emitter, param string) bool {
-	f, ok := e.(freezingEmitter)
-	return !ok || f.Trains(param)
-}
-
 // gradPair is Emitter.Grad for two parameters whose gradients one operation either writes or accumulates.
 // If it accumulates, the scratch memory of a frozen one is zeroed first.
 func gradPair(e Emitter, first, second string) (dFirst, dSecond device.Tensor, accumulate bool) {

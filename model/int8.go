@@ -2,26 +2,13 @@ package model
 
 import "github.com/gofsdp/gofsdp/device"
 
-// int8Emitter is an Emitter whose frozen weights may be stored in int8.
-type int8Emitter interface {
-	Emitter
-	// Int8 returns a matrix as the B and BScales of a device.MatMulInt8. They are absent unless it is stored that way.
-	Int8(param string) (codes, scales device.Tensor)
-	// EmitInt8 is Emit for the int8 operations. It adds the scratch memory that the device needs.
-	EmitInt8(cut string, op device.Op)
-}
-
 // int8Rows is the result of a device.QuantizeInt8.
 type int8Rows struct{ source, codes, scales device.Tensor }
 
 // multiplyInt8 emits op with a parameter as its B, if that is stored in int8, and reports whether it is.
 // last keeps the latest forward input, so that projections with the same input share its codes.
 func multiplyInt8(e Emitter, cut, param string, op device.MatMul, last *int8Rows) bool {
-	q, ok := e.(int8Emitter)
-	if !ok {
-		return false
-	}
-	codes, scales := q.Int8(param)
+	codes, scales := e.Int8(param)
 	if codes.Absent() {
 		return false
 	}
@@ -29,21 +16,21 @@ func multiplyInt8(e Emitter, cut, param string, op device.MatMul, last *int8Rows
 	rows := *last
 	if op.TransB {
 		if rows.source != op.A {
-			rows = quantizeRows(q, cut, op.A, op.M, device.Tensor{})
+			rows = quantizeRows(e, cut, op.A, op.M, device.Tensor{})
 		}
 		*last = rows
 		gemm.BScales = scales
 		gemm.ScaleStride = int(scales.Len) / op.N
 	} else { // the weight's scales vary along the sum, so they are applied before it
-		rows = quantizeRows(q, cut, op.A, op.M, scales)
+		rows = quantizeRows(e, cut, op.A, op.M, scales)
 	}
 	gemm.A, gemm.AScales = rows.codes, rows.scales
-	q.EmitInt8(cut, gemm)
+	e.EmitInt8(cut, gemm)
 	return true
 }
 
 // quantizeRows emits a device.QuantizeInt8. columnScales may be absent.
-func quantizeRows(e int8Emitter, cut string, x device.Tensor, rows int, columnScales device.Tensor) int8Rows {
+func quantizeRows(e Emitter, cut string, x device.Tensor, rows int, columnScales device.Tensor) int8Rows {
 	width := int(x.Len) / rows
 	op := &device.QuantizeInt8{
 		X: x, ColumnScales: columnScales, Rows: rows, Dim: width, ScaleStride: int(columnScales.Len) / width,

@@ -8,12 +8,6 @@ import (
 // Adapters with the same input share those three: their A matrices are adjacent in memory, and so
 // form one matrix. The GEMMs with B stay separate, because each has its own output.
 
-// joiningEmitter is an Emitter whose adapters may set model.AdapterOperands.Join.
-type joiningEmitter interface {
-	// Transposition returns the GatherRows index that turns an array of [a,b] rows into one of [b,a].
-	Transposition(a, b int) device.Tensor
-}
-
 // joinedAdapters are adapters with the same input, rank and scale.
 type joinedAdapters struct {
 	members []*linear
@@ -23,7 +17,7 @@ type joinedAdapters struct {
 
 // findJoined returns the first run of two or more adapters of linears that can be joined, or nil.
 func findJoined(c *call, linears []*linear) *joinedAdapters {
-	if a := adapters(c.Emitter); a == nil || !a.Join {
+	if a := c.Adapters(); a == nil || !a.Join {
 		return nil
 	}
 	var j joinedAdapters
@@ -66,7 +60,7 @@ func (c *call) shareInput(x device.Tensor, linears ...*linear) {
 	c.Emit(cut, &device.MatMul{A: j.members[0].dropInput(c, x), B: j.a, C: u, M: rows, N: n * rank, K: j.first.In, TransB: true})
 	scale(c, cut, u, j.first.Scale)
 	// Each member has its own gather, so that all operations can run on a prefix of the rows.
-	byMember := c.Emitter.(joiningEmitter).Transposition(rows, n)
+	byMember := c.Transposition(rows, n)
 	for i, l := range j.members {
 		l.u = l.value(c, ".lora", c.Type, rank)
 		index := byMember.Slice(int64(i*rows), int64(rows))
@@ -102,7 +96,7 @@ func (j *joinedAdapters) backward(c *call, x device.Tensor, dys []device.Tensor,
 		l.multiply(c, cut, m.B(), device.MatMul{A: dys[i], C: parts.Slice(int64(i)*l.u.Len, l.u.Len), N: rank, K: l.Out})
 	}
 	du := c.value(cut+".dlora", n*rank) // [rows,members,rank]
-	byRow := c.Emitter.(joiningEmitter).Transposition(n, rows)
+	byRow := c.Transposition(n, rows)
 	c.Emit(cut, &device.GatherRows{Src: parts, Index: byRow, Dst: du, Rows: rows * n, Dim: rank, SrcRows: rows * n})
 	scale(c, cut, du, j.first.Scale)
 	da := weightGradient(c, j.first.A(), du, j.members[0].dropInput(c, x), rows)

@@ -4,28 +4,6 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// adapterEmitter is an Emitter that supports LoRA (Hu et al., arXiv 2106.09685). It is also a freezingEmitter.
-type adapterEmitter interface {
-	Adapters() *AdapterOperands
-}
-
-// adapters returns e's LoRA adapters, or nil in full fine-tuning.
-func adapters(e Emitter) *AdapterOperands {
-	if a, ok := e.(adapterEmitter); ok {
-		return a.Adapters()
-	}
-	return nil
-}
-
-// quantizedEmitter is an Emitter whose frozen weights may be quantized.
-type quantizedEmitter interface {
-	// NF4 returns a parameter's codes and absmax values, which are absent unless it is quantized.
-	NF4(param string) (codes, absmax device.Tensor)
-	// OneGroup returns the Offsets of a GroupedMatMul with all rows in one group. They are absent
-	// if dense matrices are to be dequantized instead.
-	OneGroup() device.Tensor
-}
-
 // linear emits a Linear and its adapter, if it has one.
 type linear struct {
 	Linear
@@ -41,7 +19,7 @@ func newLinear(role Role, cut, module string, in, out int, bias bool) linear {
 }
 
 func (l *linear) adapter(c *call) (m AdapterModule, ok bool) {
-	if a := adapters(c.Emitter); a != nil {
+	if a := c.Adapters(); a != nil {
 		m, ok = a.Modules[l.Name]
 	}
 	return m, ok
@@ -61,8 +39,8 @@ func (l *linear) multiply(c *call, cut, param string, op device.MatMul) {
 		return
 	}
 	var absmax device.Tensor
-	if q, ok := c.Emitter.(quantizedEmitter); ok && l.Experts > 0 {
-		op.B, absmax = q.NF4(param)
+	if l.Experts > 0 {
+		op.B, absmax = c.NF4(param)
 	}
 	if absmax.Absent() {
 		op.B = c.Weight(param)
@@ -111,11 +89,10 @@ func (l *linear) forward(c *call, x device.Tensor) device.Tensor {
 // fusedForward emits op as a GEMM that decodes a dense NF4 matrix as it reads it, if the emitter
 // asks for that. It reports whether it did.
 func (l *linear) fusedForward(c *call, op device.MatMul) bool {
-	q, ok := c.Emitter.(quantizedEmitter)
-	if !ok || l.Experts > 0 || q.OneGroup().Absent() {
+	if l.Experts > 0 || c.OneGroup().Absent() {
 		return false
 	}
-	codes, absmax := q.NF4(l.Weight())
+	codes, absmax := c.NF4(l.Weight())
 	if absmax.Absent() {
 		return false
 	}
@@ -125,7 +102,7 @@ func (l *linear) fusedForward(c *call, op device.MatMul) bool {
 		c.Emit(l.cut, &device.GatherRows{Src: op.Bias, Index: zeros, Dst: op.C, Rows: c.Rows(), Dim: l.Out, SrcRows: 1})
 	}
 	c.Emit(l.cut, &device.GroupedMatMul{
-		A: op.A, B: codes, Absmax: absmax, Offsets: q.OneGroup(), C: op.C, M: c.Rows(), N: op.N, K: op.K, Groups: 1,
+		A: op.A, B: codes, Absmax: absmax, Offsets: c.OneGroup(), C: op.C, M: c.Rows(), N: op.N, K: op.K, Groups: 1,
 		TransB: true, Accumulate: l.Bias || op.Accumulate,
 	})
 	return true
@@ -147,7 +124,7 @@ func (l *linear) lowRank(c *call, x device.Tensor) {
 		l.multiply(c, l.cut, m.A(), device.MatMul{A: l.dropInput(c, x), C: l.u, N: m.Rank, K: l.In, TransB: true})
 		scale(c, l.cut, l.u, m.Scale)
 	}
-	if adapters(c.Emitter).KeepLowRank {
+	if c.Adapters().KeepLowRank {
 		c.acts.lowRank = &keptLowRank{l.Name, l.u, c.acts.lowRank}
 	}
 }
@@ -193,10 +170,10 @@ func (l *linear) backward(c *call, x, dy, dx device.Tensor, addDX bool) {
 		})
 	}
 	l.multiply(c, cut, l.Weight(), device.MatMul{A: dy, C: dx, N: l.In, K: l.Out, Accumulate: addDX || adapted})
-	if trains(c.Emitter, l.Weight()) {
+	if c.Trains(l.Weight()) {
 		gradient(l.Weight(), dy, x)
 	}
-	if l.Bias && trains(c.Emitter, l.Name+".bias") {
+	if l.Bias && c.Trains(l.Name+".bias") {
 		grad, accumulate := c.Grad(l.Name + ".bias")
 		c.Emit(cut, &device.BiasBackward{DOut: dy, DBias: grad, M: rows, N: l.Out, Accumulate: accumulate})
 	}

@@ -12,21 +12,6 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 )
 
-// Emitter is where a unit's operations go and where its tensors come from. The
-// planner implements it.
-type Emitter interface {
-	// Weight returns a parameter as it computes.
-	Weight(param string) device.Tensor
-	// Grad returns a parameter's gradient, and whether this step has already
-	// written to it, so that what follows must add.
-	Grad(param string) (grad device.Tensor, accumulate bool)
-	// Value returns a new tensor. It lives from the first operation that
-	// writes it to the last that reads it.
-	Value(name string, typ device.DType, n int) device.Tensor
-	// Emit appends an operation under a cut point's name, such as "attn.core".
-	Emit(cut string, op device.Op)
-}
-
 // Inputs are the tensors that the host fills before each micro-batch, and
 // RoPE's tables.
 type Inputs struct {
@@ -94,8 +79,8 @@ func (d *Decoder) Embed(e Emitter, in Inputs) Stream {
 // first block's input.
 func (d *Decoder) EmbedBackward(e Emitter, in Inputs, dx device.Tensor) {
 	param, ids, rows := EmbedName, in.IDs, d.Rows()
-	if !trains(e, EmbedName) {
-		a := adapters(e)
+	if !e.Trains(EmbedName) {
+		a := e.Adapters()
 		if a == nil || a.Lookups.Absent() {
 			return
 		}
@@ -176,7 +161,7 @@ func (d *Decoder) HeadLoss(e Emitter, in Inputs, s Stream, loss device.Tensor, b
 	forward := func(loss device.Tensor) { chunks(loss, device.Tensor{}, x) }
 	// The temperature is applied to x, which is much smaller than the logits.
 	inverseTemperature := 1 / cmp.Or(d.Temperature, 1)
-	if t, ok := e.(temperatureEmitter); backward || ok && t.AppliesTemperature() {
+	if backward || e.AppliesTemperature() {
 		scale(e, "head.temperature", x, inverseTemperature)
 	}
 	if !backward {
@@ -185,11 +170,9 @@ func (d *Decoder) HeadLoss(e Emitter, in Inputs, s Stream, loss device.Tensor, b
 	}
 	// A row's weight belongs on its logits' gradient. Both GEMMs that read that are linear in
 	// each row, so it is applied to their much smaller operands x and dx instead.
-	weigh := func(_ string, t device.Tensor) device.Tensor { return t }
-	if w, ok := e.(weightEmitter); ok {
-		if weighted := w.WeightRows(forward); weighted != nil {
-			weigh = weighted
-		}
+	weigh := e.WeightRows(forward)
+	if weigh == nil {
+		weigh = func(_ string, t device.Tensor) device.Tensor { return t }
 	}
 	dx := e.Value("head.dx", d.Type, d.Rows()*d.Hidden)
 	chunks(loss, dx, weigh("head.x.weighted", x))
@@ -214,8 +197,8 @@ func (d *Decoder) headChunk(e Emitter, in Inputs, x, weighted, loss, dx device.T
 	op.Backward, op.Scale = true, in.Scale
 	e.Emit("head.loss", op)
 	e.Emit("head.back", &device.MatMul{A: logits, B: e.Weight(d.HeadName()), C: chunk(dx, d.Hidden), M: rows, N: d.Hidden, K: d.Vocab})
-	switch a := adapters(e); {
-	case trains(e, d.HeadName()):
+	switch a := e.Adapters(); {
+	case e.Trains(d.HeadName()):
 		e.Emit("head.back", weightGradient(e, d.HeadName(), logits, chunk(weighted, d.Hidden), rows))
 	case a != nil && a.Head != "":
 		n := int(a.Columns.Len) / d.HeadRows * rows

@@ -36,7 +36,7 @@ func (l *linear) forward(x device.Tensor) device.Tensor {
 func (l *linear) forwardTo(x device.Tensor, ys ...device.Tensor) {
 	l.x = x
 	rows, width := int(x.Len)/l.inWidth, l.outWidth/len(ys)
-	m, adapted := l.Adapters[l.name]
+	m, adapted := l.Tower.Adapters[l.name]
 	if adapted {
 		l.u = l.value(l.name+".lora", l.Type, rows*m.Rank)
 		l.emit(l.name, &device.MatMul{A: x, B: l.Weight(m.A()), C: l.u, M: rows, N: m.Rank, K: l.inWidth, TransB: true})
@@ -64,7 +64,7 @@ func (l *linear) backward(dx device.Tensor, dys ...device.Tensor) device.Tensor 
 	if !add {
 		dx = l.like(l.name+".dx", l.x)
 	}
-	m, adapted := l.Adapters[l.name]
+	m, adapted := l.Tower.Adapters[l.name]
 	if adapted {
 		du := l.like(l.name+".dlora", l.u)
 		l.weightGradient(m.B(), l.u, dys...)

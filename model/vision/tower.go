@@ -20,7 +20,6 @@ type Tower struct {
 	GPU  bool         // heads are zero-padded to the sizes of the GPU's attention kernels
 
 	Adapters map[string]model.AdapterModule // the LoRA modules by name
-	Trains   func(param string) bool        // whether Backward computes the gradient of one of the tower's own parameters
 	Frozen   int                            // see FrozenBlocks
 }
 
