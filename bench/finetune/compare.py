@@ -19,7 +19,6 @@ from harness import INDUCTOR_ENVIRONMENT, ROOT, Harness
 
 DEFAULT_ROWS = ["lora-chats", "free-text", "free-text-int8", "tower", "fsdp2", "grpo", "generation", "generation-int8"]
 MEANINGS = {
-    "text": "the baseline's speed",
     "lora-memory": "the peak memory of full fine-tuning",
     "nf4": "the step time of LoRA",
     "dropout": "the step time of LoRA",
@@ -40,7 +39,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--rows", nargs="+", choices=speed.ROWS, default=DEFAULT_ROWS, help="speed and memory comparisons to run")
     add("--accuracy", nargs="+", choices=accuracy.VARIANTS, help="train these for one epoch, instead of --rows")
     add("--gofsdp", type=Path, default=ROOT / "bin/gofsdp", help="the binary to measure")
-    add("--baseline", type=Path, help="another gofsdp binary, for the rows text and free-text")
+    add("--baseline", type=Path, help="another gofsdp binary, for the row free-text")
     add("--set", action="append", default=[], metavar="KEY=VALUE", help="passed to gofsdp train")
     add("--out", type=Path, default=ROOT / "bench/finetune/results", help="directory of the JSON result")
     add("--train-rows", type=int, default=2688, help="rows of a fixed shuffle of the training set")
@@ -58,12 +57,9 @@ def parse_arguments() -> argparse.Namespace:
     add("--task-blocks", type=int, default=3, help="test rows of the row task, in units of the largest batch size")
     add("--batch-sizes", type=int, nargs="+", default=[32, 64, 128], help="to try in the row task")
     add = parser.add_argument_group("accuracy").add_argument
-    add("--seeds", type=int, nargs="+", default=[0], help="of the data order and the adapters")
+    add("--seeds", type=int, nargs="+", default=[0], help="of the data order")
     add("--test-rows", type=int, default=3080, help="score the first rows of a fixed shuffle of the test set")
-    add("--dpo-pairs", type=int, nargs=2, default=[112, 200], metavar=("TRAIN", "TEST"), help="for dpo and trl")
     args = parser.parse_args()
-    if not args.accuracy and "text" in args.rows and not args.baseline:
-        parser.error("the row text needs --baseline")
     if not args.accuracy and {"generation", "generation-int8"} & set(args.rows) and not args.llama_cpp:
         parser.error("the generation rows need --llama-cpp, which make finetune-compare supplies")
     return args

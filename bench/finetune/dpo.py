@@ -1,4 +1,4 @@
-"""The DPO rows and accuracy variants of compare.py, against TRL's DPOTrainer. README.md describes the method."""
+"""The DPO rows of compare.py, against TRL's DPOTrainer. README.md describes the method."""
 
 import math
 import time
@@ -31,9 +31,9 @@ class StepTimer(transformers.TrainerCallback):
 class TRL:
     """DPOTrainer in fp32 with SDPA and fused AdamW, without activation checkpointing."""
 
-    def __init__(self, harness: Harness, run: Run, seed: int = 0) -> None:
-        directory, self.work, self.seed = run.record["model"]["weights_dir"], harness.work, seed
-        self.policy = Peer(directory, run.record["threads"], seed=seed)
+    def __init__(self, harness: Harness, run: Run) -> None:
+        directory, self.work = run.record["model"]["weights_dir"], harness.work
+        self.policy = Peer(directory, run.record["threads"])
         self.policy.configure(run.settings)
         self.reference = Peer(directory, run.record["threads"]).model.requires_grad_(False)
         self.compiled = False
@@ -47,8 +47,8 @@ class TRL:
 
         return sorted(records, key=length)
 
-    def train(self, records: list[Record], **options: Any) -> tuple[Any, float]:
-        """Returns the trainer, and the seconds of its steps, which include the reference model's forward passes."""
+    def train(self, records: list[Record], **options: Any) -> float:
+        """Returns the seconds of the steps, which include the reference model's forward passes."""
         import datasets
         import trl
 
@@ -56,7 +56,7 @@ class TRL:
         settings, timer = self.policy.settings, StepTimer()
         args = trl.DPOConfig(
             output_dir=str(self.work / "trl"), use_cpu=True, bf16=False, activation_checkpointing=False, report_to=[],
-            save_strategy="no", disable_tqdm=True, seed=self.seed, beta=settings["dpo"]["beta"],
+            save_strategy="no", disable_tqdm=True, seed=0, beta=settings["dpo"]["beta"],
             learning_rate=settings["lr"], max_grad_norm=settings["clip"], **options,
         )  # fmt: skip
         trainer = trl.DPOTrainer(
@@ -72,13 +72,13 @@ class TRL:
         stance: Literal["default", "force_eager"] = "default" if self.compiled else "force_eager"
         with torch.compiler.set_stance(stance):
             trainer.train()
-        return trainer, timer.seconds
+        return timer.seconds
 
     def step(self, records: list[Record], micro_batch: int) -> float:
         """Returns the seconds of one step on all records, in their order. It repeats a step that included a compilation."""
         while True:
             graphs = compiled_graphs()
-            _, seconds = self.train(
+            seconds = self.train(
                 records, max_steps=1, lr_scheduler_type="constant", train_sampling_strategy="sequential",
                 per_device_train_batch_size=micro_batch, gradient_accumulation_steps=math.ceil(len(records) / micro_batch),
             )  # fmt: skip
@@ -138,27 +138,3 @@ def memory(harness: Harness) -> Record:
     jobs = {"dpo": with_pairs(harness, SPEED_PAIRS)[0] | fixed, "sft": CHATS | fixed}
     peaks = {name: harness.time_steps(jobs[name], 0).record["figures"]["peak_memory_bytes"] for name in jobs}
     return {"ratio": peaks["dpo"] / peaks["sft"], "peak_memory_bytes": peaks, "jobs": {**jobs, "dpo": DPO | fixed}}
-
-
-def accuracy(harness: Harness, variant: str, seed: int) -> Record:
-    """Returns the reward accuracy on test pairs after one epoch, in steps of about 8 pairs."""
-    recipe: Job = {"data.sequence_length": 288, "train.batch": 1, "train.steps": 0, "data.seed": seed}
-    job, records = with_pairs(harness, harness.args.dpo_pairs[0])
-    test = harness.records("preferences", test=True)[: harness.args.dpo_pairs[1]]
-    steps = harness.sequences(job | recipe)
-    if variant == "dpo":
-        run = harness.train(job | recipe | {"data.validation": banking77.write(harness.work / "test.jsonl", test)})
-        figures = run.record["figures"]
-        score, margin = figures["held_out_reward_accuracy"], figures["held_out_reward_margin"]
-        seconds = figures["seconds"] + figures["reference_seconds"]  # includes the test pairs' reference pass
-    else:
-        import datasets
-
-        # Run one gofsdp step to get the resolved model path and training settings.
-        peer = TRL(harness, harness.train(with_pairs(harness, 1)[0] | recipe | {"train.steps": 1}), seed)
-        batch = round(len(records) / steps)
-        trainer, seconds = peer.train(records, max_steps=steps, per_device_train_batch_size=batch, per_device_eval_batch_size=4)
-        metrics = trainer.evaluate(datasets.Dataset.from_list(peer.by_length(test))) | trainer.state.log_history[-1]
-        score, margin = metrics["eval_rewards/accuracies"], metrics["eval_rewards/margins"]
-    sizes = {"train_rows": len(records), "test_rows": len(test), "steps": steps, "seconds": seconds}
-    return {"accuracy": score, "margin": margin, "variant": variant, "seed": seed, **sizes, "job": DPO | recipe}

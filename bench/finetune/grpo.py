@@ -29,7 +29,6 @@ from quality import Runs, describe, digest, with_training
 VARIANTS: dict[str, Record] = {"lora": {}, "full": {"lora": {}, "lr": 1e-5}}
 STEP_METRICS = ("reward", "frac_reward_zero_std", "completions/mean_length")
 QUALITY_MICRO_BATCH = 4  # completions; small, so that several TRL runs fit in memory
-UPDATES = (1, 4)  # the values of train.grpo.updates_per_rollout to compare
 MEMORY_STEPS = 2  # the second step is the first that has both activations and optimizer state
 
 
@@ -181,27 +180,6 @@ class Benchmark(Runs):
         summary = {"before": self.score(config["model"]), "after": self.score(run / "model")}
         return {"summary": summary, "run": describe(run, config), "steps": step_metrics(read_steps(run))}
 
-    def updates(self, variant: str) -> Record:
-        """Scores the export of init's config with each number of updates per rollout."""
-        base = self.init_config(variant)
-
-        def measure(updates: int, seed: int) -> Record:
-            config = with_training(base, seed=seed, grpo=base["train"]["grpo"] | {"updates_per_rollout": updates})
-            config["data"] = config["data"] | {"seed": seed}
-            run = self.train(config)
-            steps = read_steps(run)
-            clipped = mean(float(step.get("clip_ratio/region_mean", 0)) for step in steps)
-            result = {"seed": seed, "held_out": self.score(run / "model"), "clipped_tokens": clipped}
-            return result | {"exported_step": describe(run, config)["exported_step"], "steps": step_metrics(steps)}
-
-        jobs = {(n, seed): self.pool.submit(measure, n, seed) for seed in self.args.seeds for n in UPDATES}
-        runs = {n: [jobs[n, seed].result() for seed in self.args.seeds] for n in UPDATES}
-        rewards = {n: [run["held_out"]["reward"] for run in runs[n]] for n in UPDATES}
-        means = {n: mean(rewards[n]) for n in UPDATES}
-        summary = {"reward": means, "by_seed": rewards, "shortfall": means[UPDATES[0]] - means[UPDATES[-1]]}
-        base["data"].pop("path")
-        return {"summary": summary, "runs": runs, "config": base}
-
     def long_replies(self, variant: str) -> Record:
         """Times one step of each trainer in every round. gofsdp's is the first of a new process, so it has no warm-up."""
         args, config = self.args, stories_config(variant, self.args.reply_tokens)
@@ -279,7 +257,6 @@ PARTS = {
     "speed": Benchmark.speed,
     "quality": Benchmark.quality,
     "init": Benchmark.from_init,
-    "updates": Benchmark.updates,
 }
 
 
@@ -298,7 +275,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--threads", type=int, default=os.cpu_count(), help="of each trainer")
     add("--micro-batches", type=int, nargs="+", default=[16, 8], help="sizes to try for TRL, in completions; long uses the first")
     add("--trl", type=json.loads, default={}, metavar="JSON", help="arguments of GRPOConfig to override")
-    add = parser.add_argument_group("quality, init and updates").add_argument
+    add = parser.add_argument_group("quality and init").add_argument
     add("--seeds", type=int, nargs="+", default=[0, 1, 2], help="of the data order, the sampling and the adapters")
     add("--trainers", nargs="+", choices=["gofsdp", "trl"], default=["gofsdp", "trl"], help="trainers to score")
     add("--jobs", type=int, default=2, help="runs at a time; each takes one core and up to 6 GB")

@@ -34,7 +34,6 @@ Job = dict[str, object]
 PAIRS: Job = {"form": "pairs", "data.share_prefixes": True}
 UNSHARED: Job = {"form": "chats", "data.sequence_length": 512, "train.batch": 2, "scaling.num_workers": 1}
 CHATS: Job = UNSHARED | {"data.share_prefixes": True}
-TEXT: Job = UNSHARED | {"form": "text", "train.batch": 1}
 LORA: Job = {"train.lora.rank": LORA_RANK, "train.lora.alpha": LORA_ALPHA, "train.lr": 1e-3}
 # Keys that a run would derive, and the peers do not. Jobs override them.
 UNDERIVED: Job = {
@@ -120,14 +119,14 @@ class Harness:
         examples, sequences = self.epoch_size(job | run.record.get("derived_settings", {}))
         return examples * int(run.settings["batch"]) / sequences
 
-    def train(self, job: Job, binary: Path | None = None) -> Run:
+    def train(self, job: Job) -> Run:
         """Runs gofsdp train. The run directory, work/run, is kept until the next call."""
         directory = self.work / "run"
         shutil.rmtree(directory, ignore_errors=True)
-        call([binary or self.args.gofsdp, "train", *self.flags(job, binary)])
-        return self.read_run(directory, binary)
+        call([self.args.gofsdp, "train", *self.flags(job)])
+        return self.read_run(directory)
 
-    def read_run(self, directory: Path, binary: Path | None = None) -> Run:
+    def read_run(self, directory: Path) -> Run:
         """Reads the records of a run that has finished at least one step."""
         record = json.loads((directory / "run.json").read_text())
         result, _ = json.JSONDecoder().raw_decode((directory / "result.json").read_text())
@@ -135,15 +134,15 @@ class Harness:
             steps = [row for row in csv.DictReader(file) if row["tokens_per_second"]]
         totals = [0.0, *(float(row["tokens"]) for row in steps)]
         seconds = [(totals[i + 1] - totals[i]) / float(row["tokens_per_second"]) for i, row in enumerate(steps)]
-        if binary is None and not self.environment:
+        if not self.environment:
             host = {key: record["host"][key] for key in ("platform", "os", "cpu", "cpus", "memory_bytes")}
             self.environment = {"gofsdp": record["gofsdp"], "hardware": host | {"isa": record["isa"]}}
         return Run(record, result["config"]["train"], seconds)
 
-    def time_steps(self, job: Job, steps: int, binary: Path | None = None) -> Run:
+    def time_steps(self, job: Job, steps: int) -> Run:
         """Times training steps after one untimed warmup step, which pages in the memory."""
         overrides: Job = {} if "init" in job else {"train.warmup": 0, "train.export": "bf16"}
-        run = self.train(job | overrides | {"train.steps": 1 + steps}, binary)
+        run = self.train(job | overrides | {"train.steps": 1 + steps})
         return Run(run.record, run.settings, run.step_seconds[1:])
 
     def alternate(

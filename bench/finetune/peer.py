@@ -135,13 +135,12 @@ class Peer:
         model_dir: str,
         threads: int,
         lora: tuple[int, int] | None = None,
-        seed: int = 0,
         tokenizer_dir: str = "",
         targets: Record | None = None,
     ) -> None:
         """lora is the adapters' rank and alpha, or None for full fine-tuning. targets replaces all-linear."""
         torch.set_num_threads(threads)
-        torch.manual_seed(seed)
+        torch.manual_seed(0)
         self.tokenizer: Any = transformers.AutoTokenizer.from_pretrained(tokenizer_dir or model_dir, padding_side="left")
         self.model: Any = getattr(transformers, self.loader).from_pretrained(model_dir, dtype=torch.float32)
         if lora:
@@ -240,16 +239,6 @@ class Peer:
         warmup = self.settings["warmup"]
         scale = (step + 1) / warmup if step < warmup else (steps - step) / (steps - warmup)
         self.optimizer.param_groups[0]["lr"] = self.settings["lr"] * scale
-
-    def train(self, examples: Sequence[Example], steps: int) -> float:
-        """Makes one pass over the examples with a linear schedule, and returns its seconds."""
-        seconds = 0.0
-        for step in range(steps):
-            self.set_rate(step, steps)
-            seconds += self.step(micro_batches(examples[step::steps]))
-            if step % 10 == 0:
-                print(f"PyTorch step {step + 1}/{steps}", flush=True)
-        return seconds
 
     def evaluate(self, examples: Sequence[Example], batch_size: int) -> tuple[int, float]:
         """Returns how many first lines of greedy replies equal the answer, and the seconds."""

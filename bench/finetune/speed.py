@@ -14,7 +14,7 @@ import qwen35
 import recompute
 import tower
 from banking77 import Record
-from harness import CHATS, LORA, PAIRS, TEXT, UNSHARED, Harness, Job, Run, compare_steps, ratio
+from harness import CHATS, LORA, PAIRS, UNSHARED, Harness, Job, Run, compare_steps, ratio
 from peer import Example, Peer, micro_batches
 
 TASK_MODEL_STEPS = 24  # enough training for the model's replies to be as short as an intent label
@@ -69,28 +69,25 @@ class Speed:
             },
         }
 
-    def step_time(self, sides: dict[str, tuple[Job, Path | None]], steps: int) -> Record:
+    def step_time(self, sides: dict[str, Job], steps: int) -> Record:
         """Returns the mean step time of the first of two gofsdp runs over that of the second."""
         samples: dict[str, list[float]] = {name: [] for name in sides}
         builds = {}
         for _ in range(self.args.rounds):
-            for name, (job, binary) in sides.items():
-                run = self.harness.time_steps(job, self.args.steps or steps, binary)
+            for name, job in sides.items():
+                run = self.harness.time_steps(job, self.args.steps or steps)
                 samples[name] += run.step_seconds
                 builds[name] = {"job": job, "build": run.record["gofsdp"], "threads": run.record["threads"]}
         first, second = samples.values()
         return {**ratio(first, second, self.args.rounds), "step_seconds": samples, "sides": builds}
 
-    def text(self) -> Record:
-        return self.step_time({"baseline": (TEXT, self.args.baseline), "gofsdp": (TEXT, None)}, 3)
-
     def nf4(self) -> Record:
         job = CHATS | LORA | {"train.batch": 1}
-        return self.step_time({base: (job | {"train.lora.base": base}, None) for base in ("nf4", "full")}, 2)
+        return self.step_time({base: job | {"train.lora.base": base} for base in ("nf4", "full")}, 2)
 
     def dropout(self) -> Record:
         job = CHATS | LORA | {"train.batch": 1}
-        return self.step_time({"dropout": (job | {"train.lora.dropout": 0.05}, None), "plain": (job, None)}, 3)
+        return self.step_time({"dropout": job | {"train.lora.dropout": 0.05}, "plain": job}, 3)
 
     def memory(self) -> Record:
         job = UNSHARED | {"train.micro_batch": 1, "scaling.sharding.strategy": "no_shard"}
@@ -156,8 +153,6 @@ ROWS: dict[str, Callable[[Speed], Record]] = {
     "long-chats": lambda speed: speed.against_pytorch(INIT_CHATS | {"form": "long-chats"}, 2),
     "pairs": lambda speed: speed.against_pytorch(PAIRS, 3, peer_steps=2),
     "task": Speed.task,
-    "text": Speed.text,
-    "lora": lambda speed: speed.against_pytorch(INIT_LORA, 2),
     "lora-unshared": lambda speed: speed.against_pytorch(INIT_LORA | NO_SHARING, 2),
     "lora-memory": Speed.memory,
     "nf4": Speed.nf4,
@@ -174,11 +169,8 @@ ROWS: dict[str, Callable[[Speed], Record]] = {
     "qwen35-memory-recompute": lambda speed: qwen35.memory(speed.harness, checkpointing=True),
     "images": lambda speed: images.speed(speed.harness, questions=1),
     "images-shared": lambda speed: images.speed(speed.harness, questions=4),
-    "tower-frozen": lambda speed: tower.speed(speed.harness, train_tower=False, questions=1)[False],
     "tower": lambda speed: tower.speed(speed.harness, train_tower=True, questions=1)[False],
     "tower-recompute": lambda speed: tower.speed(speed.harness, train_tower=True, questions=1)[True],
-    "tower-shared": lambda speed: tower.speed(speed.harness, train_tower=True, questions=4)[False],
-    "tower-shared-recompute": lambda speed: tower.speed(speed.harness, train_tower=True, questions=4)[True],
     "tower-memory": lambda speed: tower.memory(speed.harness, recompute=False),
     "tower-memory-recompute": lambda speed: tower.memory(speed.harness, recompute=True),
     "experts-512": lambda speed: experts.speed(speed.harness, 512, lora=False),

@@ -40,8 +40,6 @@ agents.needs = $(grpo.needs)
 agents.path = $(TRL)
 boxes.needs = .venv/serving/ready
 boxes.path = $$(echo $(CURDIR)/.venv/serving/lib/*/site-packages)
-episodes.needs = $(boxes.needs)
-episodes.path = $(boxes.path)
 int8.needs = $(grpo.needs) $(BANKING77)
 int8.args = $(DATA)
 int8.path = $(TRL)
@@ -54,12 +52,10 @@ videos.needs = .venv/trl/ready .venv/pixels/ready .venv/video/ready
 videos.path = $(TRL):$(PIXELS):$$(echo $(CURDIR)/.venv/video/lib/*/site-packages)
 motion.needs = $(videos.needs)
 motion.path = $(videos.path)
-pages.needs = .cache/smollm2/ready
-pages.args = .cache/smollm2
 waits.needs = .venv/trl/ready .venv/pixels/ready .cache/smollm2/ready $(BANKING77) $(GSM8K)
 waits.args = $(DATA)
 waits.path = $(TRL):$(PIXELS)
-SCRIPTS := agents boxes digits episodes generation grpo int8 losses motion pages quality videos waits
+SCRIPTS := agents boxes digits generation grpo int8 losses motion quality videos waits
 
 .PHONY: measure
 measure: need-script build .venv/model/ready $($(SCRIPT).needs) ## Run the benchmark bench/finetune/SCRIPT.py (network, Python)
