@@ -3,12 +3,20 @@ package report
 import (
 	"cmp"
 	"fmt"
-	"image/color"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/bench"
 	"github.com/gofsdp/gofsdp/bench/scenario"
+	"github.com/gofsdp/gofsdp/internal/report/plot"
 )
+
+// chart is one SVG file.
+type chart struct {
+	name string // without its extension
+	plot.Figure
+}
+
+func (c *chart) file() string { return c.name + ".svg" }
 
 // whiskers is the caption suffix that explains a chart's error bars.
 const whiskers = "medians; whiskers show min and max"
@@ -32,7 +40,7 @@ func (s *Set) charts() []chart {
 }
 
 // colours assigns each benchmarked program one color for all charts; gofsdp gets the first.
-func (s *Set) colours() map[string]color.Color {
+func (s *Set) colours() map[string]string {
 	var sides []string
 	for _, r := range s.Results {
 		for _, x := range r.Scenario.Sides {
@@ -42,9 +50,9 @@ func (s *Set) colours() map[string]color.Color {
 		}
 	}
 	slices.SortStableFunc(sides, func(a, b string) int { return cmp.Compare(boolOf(b == "gofsdp"), boolOf(a == "gofsdp")) })
-	colours := map[string]color.Color{}
+	colours := map[string]string{}
 	for i, name := range sides {
-		colours[name] = palette[i%len(palette)]
+		colours[name] = plot.Colors[i%len(plot.Colors)]
 	}
 	return colours
 }
@@ -86,7 +94,7 @@ func (s *Set) grouped(kinds []string, rowsOf func(*scenario.Result) []row) []gro
 // measuredRows returns a chart row for each program and case that has the value or that
 // failed. It returns nil if no program has the value.
 func measuredRows(
-	r *scenario.Result, colours map[string]color.Color, unit float64, value func(*measured) bench.Spread, text func(*measured) string,
+	r *scenario.Result, colours map[string]string, unit float64, value func(*measured) bench.Spread, text func(*measured) string,
 ) []row {
 	var list []row
 	some := false
@@ -112,7 +120,7 @@ func inUnit(s bench.Spread, unit float64) bench.Spread {
 }
 
 // training returns the chart of each program's MFU for training steps in one precision.
-func (s *Set) training(precision string, colours map[string]color.Color) []chart {
+func (s *Set) training(precision string, colours map[string]string) []chart {
 	groups := s.grouped([]string{scenario.Steps}, func(r *scenario.Result) []row {
 		if r.Scenario.Work.Precision != precision || len(r.Scenario.Sides) < 2 {
 			return nil
@@ -129,7 +137,7 @@ func (s *Set) training(precision string, colours map[string]color.Color) []chart
 }
 
 // figureRows returns a chart row for each metric of one type: speed, memory or utilization.
-func figureRows(r *scenario.Result, colours map[string]color.Color, measure string, label func(*Figure) string) []row {
+func figureRows(r *scenario.Result, colours map[string]string, measure string, label func(*Figure) string) []row {
 	var list []row
 	for _, f := range figures(r) {
 		if f.Measure != measure {
@@ -147,7 +155,7 @@ func figureRows(r *scenario.Result, colours map[string]color.Color, measure stri
 }
 
 // speed returns the chart of training speedups.
-func (s *Set) speed(colours map[string]color.Color) []chart {
+func (s *Set) speed(colours map[string]string) []chart {
 	groups := s.grouped([]string{scenario.Steps}, func(r *scenario.Result) []row {
 		return figureRows(r, colours, scenario.BySpeed, func(f *Figure) string { return f.sides(" over ") })
 	})
@@ -155,11 +163,11 @@ func (s *Set) speed(colours map[string]color.Color) []chart {
 		return nil
 	}
 	return []chart{newRowChart("speed", "Training speedup", "first variant over second, paired by round: "+whiskers,
-		rows{groups: groups, axis: "times as fast", dots: true, parity: 1, axisMin: axisMinOf(groups, 1)})}
+		rows{groups: groups, axis: "times as fast", ratios: true})}
 }
 
 // shares returns the chart of hardware utilization: MFU for steps, and roofline utilization for operations.
-func (s *Set) shares(colours map[string]color.Color) []chart {
+func (s *Set) shares(colours map[string]string) []chart {
 	groups := s.grouped([]string{scenario.Steps, scenario.Operations}, func(r *scenario.Result) []row {
 		return figureRows(r, colours, byShare, func(f *Figure) string { return f.Of })
 	})
@@ -171,7 +179,7 @@ func (s *Set) shares(colours map[string]color.Color) []chart {
 }
 
 // memory returns the chart of peak memory per rank.
-func (s *Set) memory(colours map[string]color.Color) []chart {
+func (s *Set) memory(colours map[string]string) []chart {
 	groups := s.grouped([]string{scenario.Steps}, func(r *scenario.Result) []row {
 		if len(r.Scenario.Sides) < 2 {
 			return nil
@@ -188,7 +196,7 @@ func (s *Set) memory(colours map[string]color.Color) []chart {
 }
 
 // startup returns the chart of the time from launch to the end of the first step.
-func (s *Set) startup(colours map[string]color.Color) []chart {
+func (s *Set) startup(colours map[string]string) []chart {
 	groups := s.grouped([]string{scenario.Startup}, func(r *scenario.Result) []row {
 		return measuredRows(r, colours, 1, func(m *measured) bench.Spread { return m.seconds }, func(m *measured) string {
 			return number(m.seconds.Median) + " s"

@@ -24,7 +24,7 @@ func (s *Set) Write() ([]string, error) {
 	page := filepath.Join(s.Dir, PageFile)
 	files := []string{page}
 	for _, c := range charts {
-		svg, err := c.svg()
+		svg, err := c.SVG()
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", c.file(), err)
 		}
@@ -48,7 +48,7 @@ func (s *Set) page(charts []chart) string {
 	fmt.Fprintf(&b, "# Benchmarks: %s\n\n%s\n\n%s", s.machine(), s.environment(), readingGuide)
 	fmt.Fprintf(&b, "\n## Summary\n\n%s", s.tableOf(false, everyFigure))
 	for _, c := range charts {
-		fmt.Fprintf(&b, "\n![%s](%s)\n", c.title, c.file())
+		fmt.Fprintf(&b, "\n![%s](%s)\n", c.Title, c.file())
 	}
 	for _, r := range s.Results {
 		writeScenario(&b, r)

@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/report/plot"
 )
 
 var (
@@ -39,7 +40,7 @@ func parseTemplates() (*template.Template, error) {
 		"score":      score.Format,
 		"segments":   func(s string) []string { return nameSegment.FindAllString(s, -1) },
 		"timestamp":  timestamp,
-	}).Parse(pageTemplate + comparisonTemplate)
+	}).Parse(pageTemplate + comparisonTemplate + plot.Template)
 }
 
 func (r *Report) html() ([]byte, error) {
@@ -90,12 +91,12 @@ func (c barChart) fit() barChart {
 		slices.SortStableFunc(c.Bars, func(a, b bar) int { return cmp.Compare(b.Value, a.Value) })
 		c.Bars, c.Omitted = c.Bars[:maxBars], len(c.Bars)-maxBars
 	}
-	scale := axis{0, 1e-9}
+	scale := plot.Axis{End: 1e-9}
 	for _, b := range c.Bars {
-		scale.high = max(scale.high, b.Value, b.Reference)
+		scale.End = max(scale.End, b.Value, b.Reference)
 	}
 	for i, b := range c.Bars {
-		c.Bars[i].Value, c.Bars[i].Reference = scale.position(b.Value), scale.position(b.Reference)
+		c.Bars[i].Value, c.Bars[i].Reference = scale.Position(b.Value), scale.Position(b.Reference)
 	}
 	return c
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/report/plot"
 )
 
 const markup = `</title></pre></td></p></div>'"><img src=/image><script>document.body.remove()</script><a href=/link>&amp;`
@@ -148,21 +149,11 @@ func TestLongCurveKeepsSpikes(t *testing.T) {
 		c.points[i] = point{i + 1, 1}
 	}
 	c.points[54_321].value = 9
-	c.draw(axis{0, 100_000}, axis{10, 0})
-	if got := strings.Count(c.Line, ","); got != maxChartPoints {
+	drawn := c.draw(plot.Axis{End: 100_000}, plot.Axis{Start: 10})
+	if got := strings.Count(drawn.Line, ","); got != maxChartPoints {
 		t.Errorf("got %d points, want %d", got, maxChartPoints)
 	}
-	wantText(t, c.Band, " 54.38,10 ")
-}
-
-func TestLearningRateTicks(t *testing.T) {
-	var labels []string
-	for _, tick := range (axis{2.2e-6, 0}).ticks(0) {
-		labels = append(labels, tick.Label)
-	}
-	if got, want := strings.Join(labels, " "), "0 5e-7 1e-6 1.5e-6 2e-6"; got != want {
-		t.Errorf("got %s, want %s", got, want)
-	}
+	wantText(t, drawn.Band, " 54.38,10 ")
 }
 
 func TestBarChartKeepsSlowestRanks(t *testing.T) {

@@ -76,7 +76,6 @@ var libraries = []struct{ module, folders, why string }{
 	{"google.golang.org/grpc", "launcher", "only the control plane is remote calls: tensors have transports of their own"},
 	{"gonum.org/v1/gonum", "bench", "statistics are for the bench and for tests: its products are ten times slower than ours"},
 	{"golang.org/x/perf", "bench/report", "only bench compare needs significance tests"},
-	{"gonum.org/v1/plot", "bench/report", "plots are drawn in one place"},
 	{
 		"golang.org/x/sys",
 		`internal/kernel runner internal/base/exit device cpu internal/safetensors internal/record internal/data cuda
