@@ -40,34 +40,59 @@ func Refusal(check, problem string) error {
 	return fmt.Errorf("%s%sif you mean it, add %s to data.allow", problem, separator, check)
 }
 
-// enforces reports whether a check applies. Only the data of a training run and the rows of a task are checked.
-func (c *corpus) enforces(check string) bool {
-	return c.refusals != nil && !c.settings.Allows(check) && (!c.isTask || slices.Contains(TaskChecks, check))
+// reporter logs the findings about a dataset, and turns those of the enforced checks into errors.
+type reporter struct {
+	log      func(string, ...any)
+	logged   map[string]bool         // see logOnce
+	refusals *[]error                // see gate; nil before enforce
+	allows   func(check string) bool // set by enforce
+	about    keyPrefix               // the source that the findings concern
+}
+
+// enforce applies the checks other than those allowed. Only the data of a training run and the rows of a task are checked.
+func (r *reporter) enforce(allows func(check string) bool) {
+	r.refusals, r.allows = new([]error), allows
+}
+
+func (r *reporter) enforces(check string) bool { return r.refusals != nil && !r.allows(check) }
+
+// forSource returns a reporter whose messages name the keys of a source.
+func (r reporter) forSource(key keyPrefix) *reporter {
+	r.log, r.about = key.logger(r.log), key
+	return &r
+}
+
+// logOnce logs only the first message of each format about a source, over all files and passes.
+func (r *reporter) logOnce(about keyPrefix, format string, args ...any) {
+	if id := string(about) + format; !r.logged[id] {
+		r.logged[id] = true
+		about.logger(r.log)(format, args...)
+	}
 }
 
 // gate returns the logger for a warning that announces a wrong result. If the check applies, that
 // logger adds the warning to the errors that refused returns.
-func (c *corpus) gate(check string) func(string, ...any) {
-	if !c.enforces(check) {
-		return c.log
+func (r *reporter) gate(check string) func(string, ...any) {
+	if !r.enforces(check) {
+		return r.log
 	}
 	return func(format string, args ...any) {
 		problem := strings.TrimPrefix(fmt.Sprintf(format, args...), text.WarningPrefix)
-		*c.refusals = append(*c.refusals, c.about.reword(fmt.Errorf("data.path: %w", Refusal(check, problem))))
+		*r.refusals = append(*r.refusals, r.about.reword(fmt.Errorf("data.path: %w", Refusal(check, problem))))
 	}
 }
 
 // gateIfCommon is gate for a finding in n of all rows that a few rows also show by chance, as by quoting a chat.
-func (c *corpus) gateIfCommon(check string, n, all int) func(string, ...any) {
+func (r *reporter) gateIfCommon(check string, n, all int) func(string, ...any) {
 	if 10*n < all {
-		return c.log
+		return r.log
 	}
-	return c.gate(check)
+	return r.gate(check)
 }
 
-func (c *corpus) refused() error {
-	if c.refusals == nil {
+func (r *reporter) refused() error {
+	if r.refusals == nil {
 		return nil
 	}
-	return errors.Join(*c.refusals...)
+	return errors.Join(*r.refusals...)
 }

@@ -53,18 +53,18 @@ type scanResult struct {
 // scanOrRestore scans and splits the corpus, unless the cache has the result for these files and settings.
 func (c *corpus) scanOrRestore(ctx context.Context, prefix []byte) error {
 	scan := func(ctx context.Context) error {
-		err := c.split(ctx, digestOf{prefix: prefix})
+		err := c.split.choose(ctx, digestOf{prefix: prefix})
 		if err != nil {
 			c.refusals = nil // the warnings may explain the error
 		}
 		c.stats.MarkedWrong = c.reportColumns()
 		if err == nil && c.refused() == nil {
-			c.reportExclusions()
+			c.split.reportExclusions()
 			c.classes.report(c.log)
 		}
 		return cmp.Or(err, c.refused())
 	}
-	if c.cacheDir == "" || c.threshold == holdOutAll {
+	if c.cacheDir == "" || c.split.holdsOutAll() {
 		return scan(ctx)
 	}
 	name, wait, err := c.scanFileName(ctx, prefix)
@@ -120,7 +120,7 @@ func (c *corpus) scanFileName(ctx context.Context, prefix []byte) (name string, 
 	s.ReplayKeys = nil
 
 	h := sha256.New()
-	fmt.Fprintf(h, "gofsdp scan\n%s\n%x\n%#v\n%s\n%v %q\n", programIdentity(), prefix, s, sources, c.threshold, c.Corrections.Names)
+	fmt.Fprintf(h, "gofsdp scan\n%s\n%x\n%#v\n%s\n%v %q\n", programIdentity(), prefix, s, sources, c.split.threshold, c.Corrections.Names)
 	fmt.Fprintln(h, c.task.heldOut, c.task.rows)
 	for _, candidate := range c.replay.candidates {
 		fmt.Fprintln(h, candidate.question)
@@ -166,13 +166,13 @@ func (c *corpus) record(ctx context.Context, scan func(context.Context) error) (
 		return scanResult{}, err
 	}
 	r := scanResult{
-		Stats: c.stats, Held: c.held, HeldDocs: c.heldDocs, Threshold: c.threshold, Examples: c.examples, Chats: c.chats, Digest: c.digest,
+		Stats: c.stats, Examples: c.examples, Chats: c.chats, Digest: c.digest,
 		ThinkingOn: c.replies.thinkingOn, ThinkingOff: c.replies.thinkingOff, Variables: c.replies.variables,
 		DroppedBytes: c.dropped.count, DroppedExample: c.dropped.example, Corrections: c.Corrections.Names, Salts: c.Corrections.Salts,
 		LeakedHeldOut: c.leaks.heldOut, LeakedTask: c.leaks.task, LeakedImages: c.leaks.images,
 		TaskRows: c.leaks.taskRows, ImageRows: c.leaks.imageRows, FirstTaskRow: c.leaks.firstTaskRow,
 		ReplayMatches: c.replay.matches, Images: c.images.describeFiles(ctx, *references), Log: lines, Requests: c.requests,
-		Excluded: c.excluded.rows, Account: c.account,
+		Held: c.split.held, HeldDocs: c.split.heldDocs, Threshold: c.split.threshold, Excluded: c.split.excluded.rows, Account: c.account,
 	}
 	for _, s := range c.sources {
 		r.SourceDocuments = append(r.SourceDocuments, s.scanned.documents)
@@ -201,7 +201,7 @@ func (c *corpus) collectImagePaths() *[]imageReference {
 // restore is the inverse of record.
 func (c *corpus) restore(r scanResult) {
 	c.summary = summary{
-		stats: r.Stats, held: r.Held, heldDocs: r.HeldDocs, examples: r.Examples, chats: r.Chats, digest: r.Digest,
+		stats: r.Stats, examples: r.Examples, chats: r.Chats, digest: r.Digest,
 		replies: replySummary{r.ThinkingOn, r.ThinkingOff, r.Variables},
 		dropped: droppedBytes{r.DroppedBytes, r.DroppedExample},
 		leaks: leaks{
@@ -209,10 +209,10 @@ func (c *corpus) restore(r scanResult) {
 			taskRows: r.TaskRows, imageRows: r.ImageRows, firstTaskRow: r.FirstTaskRow,
 		},
 	}
-	c.excluded.rows = r.Excluded
+	c.split.assignment = assignment{held: r.Held, heldDocs: r.HeldDocs, excluded: exclusions{rows: r.Excluded}}
 	c.account = r.Account
 	c.requests = r.Requests
-	c.threshold = r.Threshold
+	c.split.threshold = r.Threshold
 	c.replay.matches = r.ReplayMatches
 	c.Corrections = rowdecode.Corrections{Names: r.Corrections, Salts: r.Salts}
 	c.images = r.Images.newTable(c.settings)

@@ -26,24 +26,17 @@ import (
 // passes it keeps one bit per document in memory.
 type corpus struct {
 	*decoder
-	files     []file // of data.path or of each source, then of data.validation
-	listed    []file // files, before any sample was taken
-	sources   []*sourceReader
-	log       func(string, ...any)
-	logged    map[string]bool
-	threshold float64 // documents that draw a lower number are held out
-	task      taskIndex
-	summary   // of the last scan
-
-	refusals  *[]error    // see gate; nil unless the corpus is that of a training run or a task
-	isTask    bool        // only TaskChecks apply
-	about     keyPrefix   // of the source that this copy of a corpus reports on
-	evaluated *contentSet // the validation and task rows that training must not repeat; may be nil
+	reporter
+	files   []file // of data.path or of each source, then of data.validation
+	listed  []file // files, before any sample was taken
+	sources []*sourceReader
+	task    taskIndex
+	split   *split
+	summary // of the last scan
 
 	cacheDir    string      // for scan files; "" keeps none
 	scanFile    string      // the name of the one that has the summary, or ""
 	heldOutRows *scanWriter // during a scan that is being stored
-	splitsItems bool        // the dataset is one row, so its items do not stay together
 	checksLeaks bool        // the current pass needs document.hashWords
 
 	images *ImageTable // nil makes a row with an image bad
@@ -59,6 +52,16 @@ type corpus struct {
 	onBadRow func(rows.Row, error) bool
 }
 
+// emptyCorpus returns a corpus without files. log may be nil.
+func emptyCorpus(x *decoder, log func(string, ...any)) *corpus {
+	c := &corpus{decoder: x, log: orDiscard(log), logged: map[string]bool{}}
+	c.split = &split{corpus: c}
+	if len(x.settings.Validation) == 0 {
+		c.split.threshold = x.settings.Holdout
+	}
+	return c
+}
+
 // newCorpus lists the files of s. t may be nil, if the rows are not tokenized.
 func newCorpus(ctx context.Context, s Settings, t *tokenizer.Tokenizer, log func(string, ...any)) (*corpus, error) {
 	return newTrainingCorpus(ctx, s, taskIndex{}, t, log)
@@ -70,14 +73,14 @@ func newTrainingCorpus(ctx context.Context, s Settings, task taskIndex, t *token
 	if err != nil {
 		return nil, err
 	}
-	c := &corpus{decoder: x, log: orDiscard(log), logged: map[string]bool{}, threshold: s.Holdout, task: task, images: NewImageTable(s)}
-	c.images = c.images.withSampleOf(ctx)
+	c := emptyCorpus(x, log)
+	c.task, c.images = task, NewImageTable(s).withSampleOf(ctx)
 	var validation []file
 	if len(s.Validation) > 0 {
 		if validation, err = listFiles(ctx, s, "data.validation", s.Validation, dataset.Validation, c.log); err != nil {
 			return nil, err
 		}
-		validation, c.threshold = c.selectSplits(validation, dataset.Validation), 0
+		validation = c.selectSplits(validation, dataset.Validation)
 		for i := range validation {
 			validation[i].validation = true
 		}
@@ -122,14 +125,6 @@ func orDiscard(log func(string, ...any)) func(string, ...any) {
 		return func(string, ...any) {}
 	}
 	return log
-}
-
-// logOnce logs only the first message of each format about a source, over all files and passes.
-func (c *corpus) logOnce(about keyPrefix, format string, args ...any) {
-	if id := string(about) + format; !c.logged[id] {
-		c.logged[id] = true
-		about.logger(c.log)(format, args...)
-	}
 }
 
 func (p *pass) logOnce(format string, args ...any) {

@@ -129,7 +129,9 @@ func documentsOf(t testing.TB, heldOut int, texts ...string) []file {
 }
 
 func corpusOf(s Settings, files []file) *corpus {
-	return &corpus{decoder: &decoder{Decoder: &rowdecode.Decoder{}, settings: s}, files: slices.Clone(files), log: orDiscard(nil), logged: map[string]bool{}, threshold: s.Holdout}
+	c := emptyCorpus(&decoder{Decoder: &rowdecode.Decoder{}, settings: s}, nil)
+	c.files = slices.Clone(files)
+	return c
 }
 
 func builderOf(t testing.TB, files []file, p *pairs) *builder {

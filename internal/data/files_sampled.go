@@ -139,10 +139,10 @@ func (c *corpus) scaleSample(ctx context.Context) error {
 	heldOut := train
 	if last := c.files[len(c.files)-1]; last.validation {
 		heldOut = cmp.Or(last.scale, 1)
-	} else if share := c.threshold; share > 0 && share < sampleHoldout {
-		c.threshold = min(share*train, sampleHoldout)
-		heldOut *= share / c.threshold
-		train *= (1 - share) / (1 - c.threshold)
+	} else if share := c.split.threshold; share > 0 && share < sampleHoldout {
+		c.split.threshold = min(share*train, sampleHoldout)
+		heldOut *= share / c.split.threshold
+		train *= (1 - share) / (1 - c.split.threshold)
 	}
 	sampler.SetScale(sample.Scale{Train: sample.Factor(train), HeldOut: sample.Factor(heldOut)})
 	return nil

@@ -137,7 +137,7 @@ func (p *pass) readConvention(f *file, l rowdecode.Layout) *boxes.Convention {
 		return c
 	}
 	defer in.Close()
-	probe := &pass{corpus: &corpus{decoder: p.decoder, log: orDiscard(nil), logged: map[string]bool{}}, decoder: p.decoder, input: in}
+	probe := &pass{corpus: emptyCorpus(p.decoder, nil), decoder: p.decoder, input: in}
 	n := 0
 	for row, err := range limitChats(in.Rows(probe.allColumns())) {
 		if n++; n > maxRows || p.poll() != nil {

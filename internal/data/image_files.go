@@ -28,7 +28,7 @@ func (s Settings) listImageRows(ctx context.Context) *corpus {
 	if err != nil {
 		return &corpus{}
 	}
-	c := &corpus{decoder: x, log: orDiscard(nil), logged: map[string]bool{}}
+	c := emptyCorpus(x, nil)
 	c.files, _ = listFiles(ctx, s, "", s.Path, dataset.Training, c.log)
 	if slices.ContainsFunc(c.files, func(f file) bool { return f.imageDir != "" }) { // each split has its own list
 		for _, use := range []dataset.Use{dataset.Validation, dataset.Testing} {

@@ -55,7 +55,7 @@ func (c *corpus) probeImages(f *file, only string) (found imageProbe) {
 		return found
 	}
 	defer in.Close()
-	p := &pass{corpus: &corpus{decoder: c.decoder, log: orDiscard(nil), logged: map[string]bool{}}, decoder: c.decoder, input: in}
+	p := &pass{corpus: emptyCorpus(c.decoder, nil), decoder: c.decoder, input: in}
 	options := p.allColumns()
 	root := c.imageRoot(f)
 	n := 0

@@ -303,7 +303,7 @@ func (c *corpus) checkImageColumn() error {
 		}
 		seen = seen || s.decoder.sawImageColumn
 	}
-	if name := c.settings.Images.Column; name != "" && !seen && c.threshold != holdOutAll {
+	if name := c.settings.Images.Column; name != "" && !seen && !c.split.holdsOutAll() {
 		return fmt.Errorf(missing, name)
 	}
 	return c.checkVideoColumn()

@@ -197,8 +197,8 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 		return nil, err
 	}
 	if s.Holdout != holdOutAll {
-		docs.refusals = new([]error)
-		docs.protect(docs.task.contents())
+		docs.enforce(s.Allows)
+		docs.split.protect(docs.task.contents())
 	}
 	if err := docs.scaleSample(ctx); err != nil {
 		return nil, err
@@ -251,8 +251,8 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	if err != nil {
 		return nil, err
 	}
-	docs.reportLeaks()
-	docs.noteUnusedHoldoutBy()
+	docs.split.reportLeaks()
+	docs.split.noteUnusedHoldoutBy()
 	scanned := time.Now()
 	file, cached, err := c.tokens(ctx, b)
 	if err != nil {
@@ -270,10 +270,10 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	d.findings.Requests = docs.requests
 	d.findings.Rejected, d.findings.SkippedImages = b.notes.Rejected, b.notes.SkippedImages
 	d.findings.ScanFile = docs.scanFile
-	d.findings.Excluded, d.findings.Rows = docs.excluded.rows, docs.account
+	d.findings.Excluded, d.findings.Rows = docs.split.excluded.rows, docs.account
 	d.Stats.Incomplete = b.notes.Omitted.Chats
 	b.notes.Omitted.report(docs)
-	omitted, err := d.divide(docs.settings, e, docs.held)
+	omitted, err := d.divide(docs.settings, e, docs.split.held)
 	if err == nil {
 		d.report(omitted, c.log)
 		err = d.checkTargets(docs, omitted)
@@ -284,14 +284,13 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	d.findings.Sources = d.measureSources(docs.settings.Sources)
 	for i, source := range d.findings.Sources {
 		if source.TrainedTokens == 0 {
-			alone := corpus{decoder: docs.decoder, log: sourceKey(i).logger(c.log), refusals: docs.refusals, about: sourceKey(i)}
-			alone.gate(AllowUnusedData)("warning: nothing of %s is trained on, because its rows are dropped or held out; correct or remove the source", source.Name)
+			docs.forSource(sourceKey(i)).gate(AllowUnusedData)("warning: nothing of %s is trained on, because its rows are dropped or held out; correct or remove the source", source.Name)
 		}
 	}
 	if line := d.describeReplay(); line != "" {
 		c.log("%s", line)
 	}
-	if docs.threshold == holdOutAll {
+	if docs.split.holdsOutAll() {
 		d.warnOfCutRows(d.HeldOut, c.log)
 	} else {
 		d.warnOfCutRows(d.Train, c.log)
@@ -409,9 +408,9 @@ var errNoReplies = errors.New("data.path: there is no text to predict: no row ha
 
 // checkTargets rejects a split that is needed but has nothing to predict.
 func (d *Data) checkTargets(docs *corpus, o omissions) error {
-	evalOnly := docs.threshold == holdOutAll
+	evalOnly := docs.split.holdsOutAll()
 	noTraining := !evalOnly && d.Train.tokens == int64(d.Train.Documents())
-	noHeldOut := (docs.heldDocs > 0 || len(docs.settings.Validation) > 0) && d.HeldOut.TargetBytes() == 0
+	noHeldOut := (docs.split.heldDocs > 0 || len(docs.settings.Validation) > 0) && d.HeldOut.TargetBytes() == 0
 	switch {
 	case !noTraining && !noHeldOut:
 		return nil
@@ -440,7 +439,7 @@ func (d *Data) checkTargets(docs *corpus, o omissions) error {
 	case len(docs.settings.Validation) > 0:
 		return errors.New("data.validation: the files have no text to predict")
 	}
-	return fmt.Errorf("data.holdout: %w (documents: %d); raise data.holdout, or set it to 0 to train without validation", chat.ErrEmptyHoldout, docs.heldDocs)
+	return fmt.Errorf("data.holdout: %w (documents: %d); raise data.holdout, or set it to 0 to train without validation", chat.ErrEmptyHoldout, docs.split.heldDocs)
 }
 
 // Close unmaps the tokens. No data set may be read afterwards.

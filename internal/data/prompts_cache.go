@@ -59,7 +59,7 @@ type promptFileInfo struct {
 	Validation bool
 	Source     int // index into Settings.Sources, or -1
 
-	MixesSplits bool // see corpus.findMixedSplits
+	MixesSplits bool // see split.findMixedSplits
 }
 
 func (c cache) promptsPath(key [32]byte) string {

@@ -100,7 +100,7 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 	if err := r.drawSamples(ctx); err != nil {
 		return err
 	}
-	r.fixed = r.findWording(ctx)
+	r.fixed = r.split.findWording(ctx)
 	references := r.collectImagePaths()
 	err := r.renderAll(ctx, func(p *pendingPrompt) error {
 		err := r.store(p, out)
@@ -122,7 +122,7 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 		return err
 	}
 	r.notes.Account = r.countRead()
-	r.findMixedSplits()
+	r.split.findMixedSplits()
 	for i, skipped := range r.skipped {
 		f := &r.files[i]
 		r.notes.Account.LeaveOut(rowcount.Bad, skipped.count)

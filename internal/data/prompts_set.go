@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -97,7 +96,7 @@ func (c cache) preparePrompts(ctx context.Context, docs *corpus, t *tokenizer.To
 	}
 	d.summarizePrompts(ctx, stops)
 	r.dropHeldOutCopies(d)
-	d.findings.Excluded, d.findings.Rows = r.excluded.rows, r.account
+	d.findings.Excluded, d.findings.Rows = r.split.excluded.rows, r.account
 	d.Stats.Cached, d.Stats.ScanTime = cached, time.Since(began)
 	return d, nil
 }
@@ -112,10 +111,7 @@ func (c cache) openPromptIndex(ctx context.Context, s Settings, t *tokenizer.Tok
 	if err != nil {
 		return nil, err
 	}
-	r := &promptSet{corpus: &corpus{decoder: decoder, log: orDiscard(nil)}, stored: stored, known: x.Findings}
-	if len(s.Validation) == 0 {
-		r.threshold = s.Holdout
-	}
+	r := &promptSet{corpus: emptyCorpus(decoder, nil), stored: stored, known: x.Findings}
 	d, err := r.open(t)
 	if err != nil {
 		return nil, err
@@ -176,14 +172,14 @@ func (r *promptSet) load() error {
 			row.words = mix(stored.WordHash + mix(copies[stored.WordHash]))
 			row.split = row.words
 		}
-		row.draw = r.draw(cmp.Or(row.images, row.split))
+		row.draw = r.split.draw(cmp.Or(row.images, row.split))
 		switch drop := drops[row.file.Source]; {
 		case r.excludePrompt(len(prompts)-1, stored):
 		case drop && s.limitsPrompts() && len(row.PromptIDs) > s.PromptLength:
 			r.stats.Dropped++
 		case len(row.PromptIDs)+s.CompletionLength <= s.SequenceLength:
 			r.rows = append(r.rows, row)
-			if r.task.rows != nil && !r.isHeldOut(row) {
+			if r.task.rows != nil && !r.split.holdsOutPrompt(row) {
 				check.addTrained(decodeTurns(stored.Turns))
 			}
 		case drop:
@@ -197,11 +193,11 @@ func (r *promptSet) load() error {
 		return fmt.Errorf("data.cache_dir: %w; clear the cache", err)
 	}
 	r.leaks = check.finish()
-	r.reportLeaks()
+	r.split.reportLeaks()
 	r.account.Add(notes.Account)
 	r.account.LeaveOut(rowcount.TooLong, r.stats.Dropped)
-	r.excluded.addTo(&r.account)
-	r.reportExclusions()
+	r.split.excluded.addTo(&r.account)
+	r.split.reportExclusions()
 	return r.refused()
 }
 
@@ -216,7 +212,7 @@ func (r *promptSet) excludePrompt(number int, row promptfile.Row) bool {
 	}
 	flaws := rowFlaws{otherSplit: file.MixesSplits && notes.OtherSplit.has(number), badPrompt: notes.BadPrompt.has(number)}
 	where := func() string { return row.Where }
-	return r.exclude(number, where, flaws, func() []content { return contentsOfTurns(decodeTurns(row.Turns)) })
+	return r.split.exclude(number, where, flaws, func() []content { return contentsOfTurns(decodeTurns(row.Turns)) })
 }
 
 // newPrompt copies none of the row's text or tokens.
@@ -335,39 +331,13 @@ func (r *promptSet) checkLengths() error {
 	return nil
 }
 
-func (r *promptSet) draw(hash uint64) float64 {
-	return unit(key(uint64(r.settings.Seed), useHoldout, hash))
-}
-
-func (r *promptSet) isHeldOut(row promptRow) bool {
-	return row.file.Validation || row.draw < r.threshold
-}
-
-// adjustThreshold holds out one prompt if the draws leave a split empty.
-func (r *promptSet) adjustThreshold() {
-	lowest, highest := 1.0, 0.0
-	for _, row := range r.rows {
-		lowest, highest = min(lowest, row.draw), max(highest, row.draw)
-	}
-	switch {
-	case r.threshold == 0 || lowest < r.threshold && r.threshold <= highest:
-	case lowest == highest:
-		r.log("warning: there is only one distinct prompt, " + text.NoHoldout)
-		r.threshold = 0
-	default:
-		r.threshold = math.Nextafter(lowest, 1)
-	}
-}
-
 func (r *promptSet) splitPrompts() (*Prompts, error) {
-	r.splitCommonImages()
-	r.keepItemsTogether()
-	r.adjustThreshold()
+	r.split.choosePrompts(r.rows)
 	p := &Prompts{seed: uint64(r.settings.Seed), cacheKey: r.stored.key, order: &epochOrder{}}
 	held := map[uint64]bool{}
 	r.heldOutWords = map[*Prompt]uint64{}
 	for _, row := range r.rows {
-		if r.isHeldOut(row) {
+		if r.split.holdsOutPrompt(row) {
 			p.HeldOut = append(p.HeldOut, row.Prompt)
 			p.Longest = max(p.Longest, len(row.PromptIDs))
 			held[row.words] = true
@@ -377,7 +347,7 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 	var overlap []string
 	p.Train = make([]*Prompt, 0, len(r.rows)-len(p.HeldOut))
 	for _, row := range r.rows {
-		if r.isHeldOut(row) {
+		if r.split.holdsOutPrompt(row) {
 			continue
 		}
 		if held[row.words] {

@@ -162,7 +162,7 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 		} else if r.Log != nil {
 			c.log = r.Log
 			if r.Scored {
-				c.refusals, c.isTask = new([]error), true
+				c.enforce(func(check string) bool { return s.Allows(check) || !slices.Contains(TaskChecks, check) })
 			}
 			if !yieldsBadRows {
 				c.logSkipped()

@@ -217,7 +217,7 @@ func (d *document) repeats(v gjson.Result, proseOnly bool, examined *int) bool {
 // number of rows that are marked as wrong.
 func (c *corpus) reportColumns() (wrong int) {
 	for _, s := range c.sources {
-		alone := corpus{decoder: s.decoder, files: s.files, log: s.key.logger(c.log), images: c.images, refusals: c.refusals, about: s.key}
+		alone := corpus{decoder: s.decoder, reporter: *c.forSource(s.key), files: s.files, images: c.images}
 		wrong += alone.reportAudits()
 	}
 	return wrong + c.reportAudits()

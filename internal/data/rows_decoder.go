@@ -20,7 +20,7 @@ type decoder struct {
 	readsChoices bool           // the caller uses the column "choices"
 
 	audits         map[string]*columnAudit // of the last pass, by file path
-	mixesSplits    bool                    // see corpus.findMixedSplits
+	mixesSplits    bool                    // see split.findMixedSplits
 	sawImageColumn bool
 	sawVideoColumn bool
 	idleBatches    []*decodeBatch

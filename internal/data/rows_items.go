@@ -53,12 +53,3 @@ func (p *pass) yieldItems(f *file, row rows.Row, yield func(rows.Row, error) boo
 	}
 	return true
 }
-
-// keepItemsTogether gives the items of a row the split of its first.
-func (r *promptSet) keepItemsTogether() {
-	for i := 1; i < len(r.rows); i++ {
-		if rows.AreSiblings(r.rows[i].Where, r.rows[i-1].Where) {
-			r.rows[i].draw = r.rows[i-1].draw
-		}
-	}
-}

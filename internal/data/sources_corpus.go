@@ -33,12 +33,12 @@ type sourceCounts struct {
 	chats            bool
 }
 
-func (s *sourceCounts) add(d *document, size int64, held bool) {
-	s.documents = s.documents + 1
-	s.bytes = s.bytes + size
+func (s *sourceCounts) add(d placed) {
+	s.documents++
+	s.bytes += d.bytes
 	s.chats = s.chats || d.Kind == rowdecode.Conversation
-	if held {
-		s.held, s.heldBytes = s.held+1, s.heldBytes+size
+	if d.held {
+		s.held, s.heldBytes = s.held+1, s.heldBytes+d.bytes
 	}
 }
 
@@ -173,30 +173,6 @@ func (c *corpus) finishSources() error {
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// splitSources scans again if the draws put all of a source into one split. Of such a source the
-// end of its largest text file is held out, or else nothing.
-func (c *corpus) splitSources(ctx context.Context, of digestOf) error {
-	changed, tails := false, map[*sourceReader]*file{}
-	for _, s := range c.sources {
-		if n := s.scanned; 0 < n.held && n.held < n.documents {
-			continue
-		}
-		if tails[s] = holdOutTail(s.files, c.threshold*float64(s.scanned.bytes)); tails[s] != nil || s.scanned.held > 0 {
-			changed, s.keepsRows = true, true
-		}
-	}
-	if !changed {
-		return nil
-	}
-	err := c.scan(ctx, of)
-	for _, s := range c.sources {
-		if f := tails[s]; f != nil && err == nil {
-			c.logTail(s.scanned.heldBytes, f)
-		}
-	}
-	return err
 }
 
 // sourceEnds returns the number of documents up to the end of each source.

@@ -1,292 +1,183 @@
 package data
 
 import (
-	"cmp"
 	"context"
-	"crypto/sha256"
-	"errors"
-	"fmt"
 	"math"
 	"slices"
-	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/base/unicode15"
-	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 )
 
-// summary is the result of scanning a corpus.
-type summary struct {
-	stats      Stats
-	held       bitset
-	heldDocs   int
-	laterItems int     // documents that follow the first item of their row into its split
-	lowest     float64 // smallest draw of a document that is not empty
-	examples   bool    // pairs or chats rather than plain text
-	chats      bool
-	replies    replySummary
-	requests   chat.RequestSummary
-	leaks      leaks
-	excluded   exclusions
-	account    rowcount.Counts // Trained and HeldOut are known only after packing
-	classes    classSplit
-	dropped    droppedBytes
-	digest     [32]byte // see digestOf
+// holdOutAll is the threshold of a corpus that is only evaluated.
+const holdOutAll = 1
+
+// split decides whether each row of a corpus is trained on, held out or excluded, for a scan and for a prompt file.
+// A row draws a number from its key and the seed, so it stays in its split when other rows are added or removed,
+// and duplicates stay together.
+type split struct {
+	corpus      *corpus
+	threshold   float64     // rows that draw a lower number are held out
+	evaluated   *contentSet // the validation and task rows that training must not repeat; may be nil
+	splitsItems bool        // the dataset is one row, so its items do not stay together
+	assignment
 }
 
-// replySummary records the settings with which a corpus's generation prompts are rendered.
-type replySummary struct {
-	thinkingOn, thinkingOff int // trained replies of the training split, by thinking mode
-	// variables is a hash of all chat_template_kwargs. It is needed because a document's hash omits
-	// the kwargs that change only its generation prompts.
-	variables [32]byte
+// assignment is the part of a split that each scan computes again.
+type assignment struct {
+	documents, heldDocs int
+	held                bitset
+	excluded            exclusions
+	lowest              float64 // smallest draw of a document that is not empty
+	keys                splitKeys
+
+	bytes int64    // of the current document's pieces so far
+	text  wordHash // likewise, if the scan checks leaks
 }
 
-func (c *corpus) summarizeReplies(d *document, held bool) {
-	s := &c.replies
-	if len(d.Chat.Variables) > 0 {
-		s.variables = sha256.Sum256(unicode15.Appendf(nil, "%x %d %q", s.variables, c.stats.Documents, d.Chat.Variables))
-	}
-	template, err := c.ChatTemplate() // newBuilder reports the error
-	if err != nil || held || !template.SwitchesThinking() {
-		return
-	}
-	for i, m := range d.Chat.Messages {
-		if m.Role != chat.Assistant || m.NoLoss {
-			continue
-		}
-		if mode := template.ReplyThinking(d.Chat, i); mode == chat.ThinkingOn || mode == "" && m.HasReasoning() {
-			s.thinkingOn++
-		} else {
-			s.thinkingOff++
-		}
+// placed is the last piece of a document, with its place in the split.
+type placed struct {
+	*document
+	index          int    // among the documents of the corpus
+	bytes          int64  // of all pieces
+	words          uint64 // hash of all pieces of plain text, if the scan checks leaks
+	held, excluded bool
+}
+
+func (d placed) isTrained() bool { return !d.held && !d.excluded }
+
+func (s *split) holdsOutAll() bool { return s.threshold == holdOutAll }
+
+// isDrawn reports whether the draws divide the rows.
+func (s *split) isDrawn() bool { return s.threshold > 0 && !s.holdsOutAll() }
+
+func (s *split) draw(splitKey uint64) float64 {
+	return unit(key(uint64(s.corpus.settings.Seed), useHoldout, splitKey))
+}
+
+// trainsOn reports whether the last scan gave a document to training.
+func (s *split) trainsOn(index int) bool { return !s.held.has(index) && !s.excluded.rows.has(index) }
+
+// canLeak reports whether there are both training rows and rows that are evaluated.
+func (s *split) canLeak() bool {
+	holdsOut := s.threshold > 0 || slices.ContainsFunc(s.corpus.files, func(f file) bool { return f.validation || f.tailAt > 0 })
+	return !s.holdsOutAll() && (holdsOut || s.corpus.task.rows != nil)
+}
+
+// start precedes each scan.
+func (s *split) start(ctx context.Context) {
+	s.assignment = assignment{lowest: 1, keys: s.findKeys(ctx)}
+	for _, source := range s.corpus.sources {
+		source.scanned = sourceCounts{}
 	}
 }
 
-// droppedBytes counts the bytes of a corpus that the tokenizer has no token for.
-type droppedBytes struct {
-	count   int
-	example byte
+// add takes each piece of a document in order, and places the document at its last.
+func (s *split) add(piece *document) placed {
+	s.bytes += piece.Size()
+	d := placed{document: piece, index: s.documents, bytes: s.bytes, words: piece.hashedWords}
+	if d.Kind == rowdecode.PlainText && d.words == 0 && s.corpus.checksLeaks {
+		s.text.write(d.Text)
+		d.words = s.text.with("").sum
+	}
+	if d.more {
+		return d
+	}
+	s.documents++
+	s.bytes, s.text = 0, wordHash{}
+	draw, source := s.draw(s.keys.next(piece)), d.file.source
+	if !d.file.validation {
+		flaws := d.flaws
+		flaws.otherSplit = flaws.otherSplit && s.corpus.decoderOf(source).mixesSplits
+		d.excluded = s.exclude(d.index, piece.where, flaws, d.contents)
+	}
+	if d.bytes > 0 && !d.excluded {
+		s.lowest = min(s.lowest, draw)
+	}
+	d.held = !d.excluded && (draw < s.threshold && (source == nil || !source.keepsRows) || d.tail || d.file.validation)
+	if d.held {
+		s.held.set(d.index)
+		s.heldDocs++
+	}
+	if source != nil {
+		source.scanned.add(d)
+	}
+	return d
 }
 
-func (b *droppedBytes) add(d *document, missing *[256]bool) {
-	for text := range d.Texts {
-		for i := range len(text) {
-			if missing[text[i]] {
-				b.count, b.example = b.count+1, text[i]
-			}
-		}
-	}
-}
-
-// digestOf defines summary.digest: a hash of prefix and the documents' hashes.
-type digestOf struct {
-	prefix       []byte
-	trainingOnly bool
-}
-
-// scan validates, hashes and splits all documents. Each draws a number from its
-// contents, or its prompt, and the seed, so it stays in its split when other documents
-// are added or removed, and duplicates stay together. The wording of the prompts does not count.
-func (c *corpus) scan(ctx context.Context, of digestOf) error {
-	if err := c.drawSamples(ctx); err != nil {
-		return err
-	}
-	c.summary = summary{lowest: 1}
-	c.heldOutRows.reset()
-	for _, s := range c.sources {
-		s.scanned = sourceCounts{}
-	}
-	digest, meter := sha256.New(), newMeter(ctx, "read", 0, c.log)
-	digest.Write(of.prefix)
-	holdsOut := c.threshold > 0 || slices.ContainsFunc(c.files, func(f file) bool { return f.validation || f.tailAt > 0 })
-	check := &leakCheck{task: c.task, active: c.threshold != holdOutAll && (holdsOut || c.task.rows != nil)}
-	c.checksLeaks = check.active
-	defer func() { c.checksLeaks = false }()
-	var fixed wording
-	if c.threshold > 0 {
-		fixed = c.findWording(ctx)
-	}
-	var common openings
-	if c.splitsByPrompt() || c.settings.hasPairs() && c.images != nil && c.threshold > 0 && c.threshold != holdOutAll {
-		common = c.findOpenings(ctx, fixed)
-	}
-	var missing [256]bool
-	for _, b := range c.missingBytes {
-		missing[b] = true
-	}
-	var first *file
-	var size int64
-	var previous rows.Row
-	var previousKey uint64
-	var buf []byte
-	var sampler chat.RequestSampler
-	err := c.each(ctx, func(d *document) error {
-		if d.Tokens != nil && c.Tokenizer == nil {
-			return errTokensWithoutTokenizer
-		}
-		example := d.isExample()
-		if first == nil {
-			first, c.examples = d.file, example
-		} else if example != c.examples && c.sources == nil {
-			return d.file.blame(fmt.Errorf("%s and %s %w", first.path, d.file.path, chat.ErrMixedKinds))
-		} else if example {
-			c.examples = true
-		}
-		if len(c.missingBytes) > 0 {
-			c.dropped.add(d, &missing)
-		}
-		n := d.Size()
-		meter.add(n)
-		size += n
-		if d.more {
-			check.add(d, false)
-			return nil
-		}
-		if c.stats.Documents == math.MaxInt32 {
-			return errors.New("data.path: more than 2^31-1 documents; set data.max_bytes")
-		}
-		bare := fixed.remove(d)
-		if bare != d {
-			buf = bare.hashRow(buf)
-		}
-		splitKey := bare.splitKey
-		if common != nil && (d.Rejected == nil || common.hasImages(bare.lastTurn())) {
-			if prompt, ok := common.promptKey(bare); ok {
-				splitKey = prompt
-			}
-		}
-		if !c.splitsItems && d.Row.IsItem() && rows.AreSiblings(d.Row.Where(), previous.Where()) { // the items of a row follow its first
-			splitKey = previousKey
-			c.laterItems++
-		}
-		previous, previousKey = d.Row, splitKey
-		draw := unit(key(uint64(c.settings.Seed), useHoldout, splitKey))
-		excluded := c.excludeDocument(d, check)
-		if size > 0 && !excluded {
-			c.lowest = min(c.lowest, draw)
-		}
-		source := d.file.source
-		held := !excluded && (draw < c.threshold && (source == nil || !source.keepsRows) || d.tail || d.file.validation)
-		if source != nil {
-			source.scanned.add(d, size, held)
-		}
-		if err := c.images.number(d.allImages()); err != nil {
-			return err
-		}
-		if excluded {
-			check.skip()
-		} else {
-			check.add(d, held)
-		}
-		if c.threshold > 0 && c.threshold != holdOutAll && !excluded {
-			c.classes.add(d, held)
-		}
-		c.replay.matchRow(d)
-		if held {
-			c.held.set(c.stats.Documents)
-			c.heldDocs++
-			c.heldOutRows.add(d)
-			c.stats.HeldOutBytes += size
-		} else if !excluded {
-			d.sampleRequest(&sampler)
-		}
-		if !held && !excluded || !of.trainingOnly {
-			digest.Write(d.hash[:])
-		}
-		if d.Kind == rowdecode.Conversation {
-			c.chats = true
-			c.summarizeReplies(d, held || excluded)
-		} else if !example && d.Row.JSON() != "" {
-			c.stats.TextRows++
-		}
-		if d.Tokens != nil {
-			c.stats.TokenRows++
-		}
-		c.chats = c.chats || d.GeneratedChat
-		c.stats.PlainPrompts = c.stats.PlainPrompts || d.Kind == rowdecode.PromptCompletion && !d.GeneratedChat && !d.file.validation
-		c.stats.Documents++
-		c.stats.TextBytes += size
-		size = 0
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	if err := cmp.Or(c.finishSources(), c.checkImageColumn()); err != nil {
-		return err
-	}
-	if c.stats.TextBytes == 0 {
-		return errEmpty(c.settings.Path, len(c.files))
-	}
-	for _, f := range c.files {
-		c.stats.Skipped += f.skipped.count
-		c.stats.EmptyAnswers += f.counts.emptyAnswers()
-	}
-	c.account = c.countRead()
-	c.excluded.addTo(&c.account)
-	c.stats.countImages(c.images)
-	c.stats.TrainBytes = c.stats.TextBytes - c.stats.HeldOutBytes
-	digest.Sum(c.digest[:0])
-	c.leaks = check.finish()
-	c.requests = c.summarizeRequests(&sampler, c.chats)
-	c.replay.matchTask(c.task)
-	c.logFormats()
-	return nil
-}
-
-func errEmpty(paths []string, files int) error {
-	return fmt.Errorf("data.path: the corpus is empty: no text in %s (%s)", strings.Join(paths, " "), text.Count(files, "file"))
-}
-
-// minTail is the least that is held out of a text file, up to half of it.
-const minTail = 64
-
-// split scans the corpus. If the draws leave one split empty, as happens with
+// choose scans the corpus. If the draws leave one split empty, as happens with
 // few documents, it holds out the end of the largest text file or else one row.
-func (c *corpus) split(ctx context.Context, of digestOf) error {
-	bothSplits := func() bool { return 0 < c.heldDocs && c.heldDocs < c.stats.Documents-c.excluded.total() }
-	if err := c.scanAndExclude(ctx, of); err != nil || c.threshold == 0 || c.threshold == holdOutAll || c.excluded.leavesNothing() {
+func (s *split) choose(ctx context.Context, of digestOf) error {
+	c := s.corpus
+	bothSplits := func() bool { return 0 < s.heldDocs && s.heldDocs < s.documents-s.excluded.total() }
+	if err := s.scanAndExclude(ctx, of); err != nil || !s.isDrawn() || s.excluded.leavesNothing() {
 		return err
 	}
-	if c.splitsByPrompt() && c.laterItems > 0 && c.laterItems == c.stats.Documents-1 {
-		c.splitsItems = true
+	if n := s.keys.laterItems; s.byPrompt() && n > 0 && n == s.documents-1 {
+		s.splitsItems = true
 		c.Correct("data.holdout_by: prompt splits the items of a dataset's only row")
-		return c.split(ctx, of)
+		return s.choose(ctx, of)
 	}
-	if err := c.splitSources(ctx, of); err != nil || bothSplits() {
+	if err := s.divideSources(ctx, of); err != nil || bothSplits() {
 		return err
 	}
-	if f := holdOutTail(c.files, c.threshold*float64(c.stats.TextBytes)); f != nil {
-		c.threshold = 0
+	if f := holdOutTail(c.files, s.threshold*float64(c.stats.TextBytes)); f != nil {
+		s.threshold = 0
 		if err := c.scan(ctx, of); err != nil {
 			return err
 		}
-		c.logTail(c.stats.HeldOutBytes, f)
+		s.logTail(c.stats.HeldOutBytes, f)
 		return nil
 	}
-	for _, s := range c.sources {
-		s.keepsRows = false
+	for _, source := range c.sources {
+		source.keepsRows = false
 	}
-	c.threshold = math.Nextafter(c.lowest, 1)
+	s.threshold = math.Nextafter(s.lowest, 1)
 	if err := c.scan(ctx, of); err != nil {
 		return err
 	}
 	if bothSplits() {
-		c.log("data: "+text.HoldingOut+" %d of %d rows", c.heldDocs, c.stats.Documents)
+		c.log("data: "+text.HoldingOut+" %d of %d rows", s.heldDocs, s.documents)
 		return nil
 	}
-	if c.splitsByPrompt() && c.examples {
+	if s.byPrompt() && c.examples {
 		c.log("warning: there is only one distinct prompt, " + text.NoHoldout + "; set data.holdout_by to row")
 	} else {
 		c.log("warning: there is only one distinct row, " + text.NoHoldout)
 	}
-	c.threshold = 0
+	s.threshold = 0
 	return c.scan(ctx, of)
 }
+
+// divideSources scans again if the draws put all of a source into one split. Of such a source the
+// end of its largest text file is held out, or else nothing.
+func (s *split) divideSources(ctx context.Context, of digestOf) error {
+	changed, tails := false, map[*sourceReader]*file{}
+	for _, source := range s.corpus.sources {
+		n := source.scanned
+		if 0 < n.held && n.held < n.documents {
+			continue
+		}
+		if tails[source] = holdOutTail(source.files, s.threshold*float64(n.bytes)); tails[source] != nil || n.held > 0 {
+			changed, source.keepsRows = true, true
+		}
+	}
+	if !changed {
+		return nil
+	}
+	err := s.corpus.scan(ctx, of)
+	for _, source := range s.corpus.sources {
+		if f := tails[source]; f != nil && err == nil {
+			s.logTail(source.scanned.heldBytes, f)
+		}
+	}
+	return err
+}
+
+// minTail is the least that is held out of a text file, up to half of it.
+const minTail = 64
 
 // holdOutTail marks about so many bytes at the end of the largest text file as held out, and returns
 // that file. It returns nil if there is none.
@@ -305,12 +196,44 @@ func holdOutTail(files []file, bytes float64) *file {
 	return largest
 }
 
-func (c *corpus) logTail(bytes int64, f *file) {
-	c.log("data: "+text.HoldingOut+" the last %s of %s", text.Bytes(bytes), f.name)
+func (s *split) logTail(bytes int64, f *file) {
+	s.corpus.log("data: "+text.HoldingOut+" the last %s of %s", text.Bytes(bytes), f.name)
 }
 
-// holdOutAll is the threshold of a corpus that is only evaluated.
-const holdOutAll = 1
+// holdsOutPrompt is the rule of add for a row of a prompt file.
+func (s *split) holdsOutPrompt(row promptRow) bool {
+	return row.file.Validation || row.draw < s.threshold
+}
+
+// choosePrompts is choose for the rows of a prompt file. It corrects the draws that depend on other
+// rows, and holds out one prompt if they leave a split empty.
+func (s *split) choosePrompts(all []promptRow) {
+	counts := map[uint64]int{}
+	for _, row := range all {
+		counts[row.images]++
+	}
+	common := imageref.Common(counts, len(all))
+	lowest, highest := 1.0, 0.0
+	for i := range all {
+		row := &all[i]
+		if common != 0 && row.images == common && s.threshold > 0 {
+			row.draw = s.draw(row.split)
+			s.corpus.Correct(commonImageCorrection)
+		}
+		if i > 0 && rows.AreSiblings(row.Where, all[i-1].Where) { // the items of a row follow its first
+			row.draw = all[i-1].draw
+		}
+		lowest, highest = min(lowest, row.draw), max(highest, row.draw)
+	}
+	switch {
+	case s.threshold == 0 || lowest < s.threshold && s.threshold <= highest:
+	case lowest == highest:
+		s.corpus.log("warning: there is only one distinct prompt, " + text.NoHoldout)
+		s.threshold = 0
+	default:
+		s.threshold = math.Nextafter(lowest, 1)
+	}
+}
 
 // bitset is a set of document numbers.
 type bitset []byte

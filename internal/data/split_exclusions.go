@@ -40,8 +40,8 @@ var exclusionRules = []struct {
 
 // exclude decides about row number of the training files, and reports whether it is excluded.
 // contents are the forms in which it could repeat a validation or task row.
-func (c *corpus) exclude(number int, where func() string, flaws rowFlaws, contents func() []content) bool {
-	x := &c.excluded
+func (s *split) exclude(number int, where func() string, flaws rowFlaws, contents func() []content) bool {
+	x, c := &s.excluded, s.corpus
 	x.candidates++
 	var reason rowcount.Reason
 	switch {
@@ -51,7 +51,7 @@ func (c *corpus) exclude(number int, where func() string, flaws rowFlaws, conten
 		reason = rowcount.BadPrompt
 	case flaws.unfinished && c.enforces(AllowUnfinishedReplies):
 		reason = rowcount.Unfinished
-	case c.evaluated != nil && x.repeatsAny(c.evaluated, contents()):
+	case s.evaluated != nil && x.repeatsAny(s.evaluated, contents()):
 		reason = rowcount.Leaked
 	default:
 		return false
@@ -96,8 +96,8 @@ func (x *exclusions) leavesNothing() bool { return x.candidates > 0 && x.total()
 
 // reportExclusions logs the excluded rows. It refuses to go on without most of the data, unless that is the
 // user's own split: the cause is then a wrong column, or a greeting that starts most chats.
-func (c *corpus) reportExclusions() {
-	x := &c.excluded
+func (s *split) reportExclusions() {
+	x, c := &s.excluded, s.corpus
 	for _, rule := range exclusionRules {
 		t := x.byReason[rule.reason]
 		if t.rows == 0 {
@@ -114,34 +114,34 @@ func (c *corpus) reportExclusions() {
 }
 
 // protect excludes the training rows that repeat one of contents from the next scan on. It reports whether it has added any.
-func (c *corpus) protect(contents []content) bool {
+func (s *split) protect(contents []content) bool {
 	// With an environment, equal prompts are different tasks.
-	if len(contents) == 0 || !c.enforces(AllowLeakedRows) || c.settings.Environment {
+	if len(contents) == 0 || !s.corpus.enforces(AllowLeakedRows) || s.corpus.settings.Environment {
 		return false
 	}
-	if c.evaluated == nil {
-		c.evaluated = &contentSet{}
+	if s.evaluated == nil {
+		s.evaluated = &contentSet{}
 	}
 	for _, row := range contents {
-		c.evaluated.add(row)
+		s.evaluated.add(row)
 	}
-	c.evaluated.sort()
+	s.evaluated.sort()
 	return true
 }
 
 // findMixedSplits marks the datasets whose rows name several splits, and reports whether it has found a new one.
 // A user who names a file of only test rows means to read them.
-func (c *corpus) findMixedSplits() (found bool) {
+func (s *split) findMixedSplits() (found bool) {
 	totals := map[*decoder]splitCounts{}
-	for _, f := range c.files {
-		if x := c.decoderOf(f.source); !f.validation && x.audits[f.path] != nil {
+	for _, f := range s.corpus.files {
+		if x := s.corpus.decoderOf(f.source); !f.validation && x.audits[f.path] != nil {
 			total := totals[x]
 			total.merge(x.audits[f.path].splits)
 			totals[x] = total
 		}
 	}
 	for x, total := range totals {
-		if total.isMixed() && !x.mixesSplits && c.enforces(AllowLeakedRows) {
+		if total.isMixed() && !x.mixesSplits && s.corpus.enforces(AllowLeakedRows) {
 			x.mixesSplits, found = true, true
 		}
 	}
@@ -149,28 +149,18 @@ func (c *corpus) findMixedSplits() (found bool) {
 }
 
 // scanAndExclude scans a second time if only the first could tell which rows to exclude.
-func (c *corpus) scanAndExclude(ctx context.Context, of digestOf) error {
-	if err := c.scan(ctx, of); err != nil {
+func (s *split) scanAndExclude(ctx context.Context, of digestOf) error {
+	if err := s.corpus.scan(ctx, of); err != nil {
 		return err
 	}
-	again := c.findMixedSplits()
-	if len(c.settings.Validation) > 0 && c.protect(c.leaks.contents) {
+	again := s.findMixedSplits()
+	if len(s.corpus.settings.Validation) > 0 && s.protect(s.corpus.leaks.contents) {
 		again = true
 	}
 	if again {
-		return c.scan(ctx, of)
+		return s.corpus.scan(ctx, of)
 	}
 	return nil
-}
-
-// excludeDocument is exclude for the last piece of a document during a scan.
-func (c *corpus) excludeDocument(d *document, check *leakCheck) bool {
-	if d.file.validation {
-		return false
-	}
-	flaws := d.flaws
-	flaws.otherSplit = flaws.otherSplit && c.decoderOf(d.file.source).mixesSplits
-	return c.exclude(c.stats.Documents, d.where, flaws, func() []content { return check.contentsOf(d) })
 }
 
 func (d *document) where() string {

@@ -296,30 +296,22 @@ const maxEarlierTurns = 1 << 22
 // leakCheck finds the held-out and task rows that are also trained on, during a scan.
 type leakCheck struct {
 	task         taskIndex
-	active       bool
 	trained      contentSet
 	held         [][]content // in chunks
 	earlierTurns int
 	images       imageref.Leaks
-	text         wordHash // of the current plain text, which may come in pieces
 }
 
-// add takes each piece of a document. held is needed only with the last.
-func (l *leakCheck) add(d *document, held bool) {
-	if !l.active {
+func (l *leakCheck) add(d placed) {
+	if d.excluded {
 		return
 	}
-	addImages(&l.images, d.images, held)
+	addImages(&l.images, d.images, d.held)
 	var row content
 	switch {
-	case d.Kind == rowdecode.PlainText && d.more:
-		l.text.write(d.Text)
-		return
-	case d.hashedWords != 0:
-		row.words = d.hashedWords
 	case d.Kind == rowdecode.PlainText:
-		row.words, l.text = l.text.with(d.Text).sum, wordHash{}
-	case held:
+		row.words = d.words
+	case d.held:
 		if row = d.lastTurn().row(); l.task.heldOut && row.words != 0 && len(l.task.rows) < maxTaskRows {
 			l.task.rows = append(l.task.rows, taskRow{d.Row.Where(), d.taskContents()})
 		}
@@ -328,7 +320,7 @@ func (l *leakCheck) add(d *document, held bool) {
 	}
 	switch last := len(l.held) - 1; {
 	case row.words == 0:
-	case !held:
+	case !d.held:
 		l.trained.add(row)
 	case last < 0 || len(l.held[last]) == 1<<16:
 		l.held = append(l.held, []content{row})
@@ -337,17 +329,12 @@ func (l *leakCheck) add(d *document, held bool) {
 	}
 }
 
-// skip replaces add for the last piece of a document that is in neither split.
-func (l *leakCheck) skip() { l.text = wordHash{} }
-
-// contentsOf returns the forms in which training on d would reveal a held-out or task row. It precedes add for d's last piece.
-func (l *leakCheck) contentsOf(d *document) []content {
-	if d.Kind != rowdecode.PlainText {
-		return contentsOfTurns(d.turns)
-	} else if d.hashedWords != 0 {
-		return []content{{words: d.hashedWords}}
+// contents returns the forms in which training on d would reveal a held-out or task row.
+func (d placed) contents() []content {
+	if d.Kind == rowdecode.PlainText {
+		return []content{{words: d.words}}
 	}
-	return []content{{words: l.text.with(d.Text).sum}}
+	return contentsOfTurns(d.turns)
 }
 
 func contentsOfTurns(turns iter.Seq[turn]) (contents []content) {
@@ -429,7 +416,8 @@ func (l *leakCheck) finish() (found leaks) {
 }
 
 // reportLeaks logs and records what the last scan found.
-func (c *corpus) reportLeaks() {
+func (s *split) reportLeaks() {
+	c := s.corpus
 	c.stats.LeakedHeldOut = c.leaks.heldOut
 	c.stats.TaskRows = c.leaks.taskRows
 	c.stats.LeakedTask = c.leaks.task
@@ -438,24 +426,24 @@ func (c *corpus) reportLeaks() {
 		return fmt.Sprintf("%d of %s %s trained on", n, text.Count(of, noun), verb)
 	}
 	if n := c.leaks.heldOut; n > 0 && len(c.settings.Validation) > 0 {
-		c.log("warning: %s, "+text.Leaked+"; remove the rows of data.validation from data.path", trainedOn(n, c.heldDocs, "validation row"))
+		c.log("warning: %s, "+text.Leaked+"; remove the rows of data.validation from data.path", trainedOn(n, s.heldDocs, "validation row"))
 	} else if n > 0 {
-		c.log("warning: %s as a near-duplicate or as the start of a longer chat, "+text.Leaked+":\n  - remove the repeats\n  - or set data.validation", trainedOn(n, c.heldDocs, "held-out row"))
+		c.log("warning: %s as a near-duplicate or as the start of a longer chat, "+text.Leaked+":\n  - remove the repeats\n  - or set data.validation", trainedOn(n, s.heldDocs, "held-out row"))
 	}
-	c.reportImageLeaks()
+	s.reportImageLeaks()
 	if n := c.leaks.task; n > 0 && c.task.heldOut {
 		c.log("warning: train.task.held_out: the prompt of %d of %s is trained on (the first is %s), so the accuracy is too high%s",
-			n, text.Count(c.leaks.taskRows, "held-out row"), c.leaks.firstTaskRow, text.Remedies(c.fixesForLeakedPrompts()...))
+			n, text.Count(c.leaks.taskRows, "held-out row"), c.leaks.firstTaskRow, text.Remedies(fixesForLeakedPrompts(c.settings)...))
 	} else if n > 0 {
 		c.log("warning: %s (the first is %s), so the accuracy is too high; remove the rows of train.task.path from data.path", trainedOn(n, c.leaks.taskRows, "task row"), c.leaks.firstTaskRow)
 	}
 }
 
-func (c *corpus) fixesForLeakedPrompts() []string {
+func fixesForLeakedPrompts(s Settings) []string {
 	switch {
-	case len(c.settings.Validation) > 0:
+	case len(s.Validation) > 0:
 		return []string{"remove the prompts of data.validation from data.path"}
-	case c.settings.HoldoutBy == HoldoutByPrompt || c.settings.hasPairs():
+	case s.HoldoutBy == HoldoutByPrompt || s.hasPairs():
 		return []string{"remove the repeats", "set train.task.path"}
 	}
 	return []string{"set data.holdout_by to prompt"}

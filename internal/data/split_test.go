@@ -9,13 +9,13 @@ import (
 func heldOutOf(t *testing.T, holdout float64, seed uint64, texts ...string) (map[string]bool, error) {
 	t.Helper()
 	c := corpusOf(Settings{Holdout: holdout, Seed: int64(seed)}, documentsOf(t, 0, texts...))
-	err := c.split(t.Context(), digestOf{})
+	err := c.split.choose(t.Context(), digestOf{})
 	held := map[string]bool{}
 	for i := range texts {
-		if was, ok := held[texts[i]]; ok && was != c.held.has(i) {
+		if was, ok := held[texts[i]]; ok && was != c.split.held.has(i) {
 			t.Errorf("copies of %q are on both sides", texts[i])
 		}
-		held[texts[i]] = c.held.has(i)
+		held[texts[i]] = c.split.held.has(i)
 	}
 	return held, err
 }

@@ -23,8 +23,8 @@ func FindTrainedRows(ctx context.Context, s Settings, o Options, rows Settings) 
 	if evaluated.rows == nil {
 		return found, ctx.Err()
 	}
-	docs.refusals = new([]error)
-	docs.protect(docs.task.contents())
+	docs.enforce(s.Allows)
+	docs.split.protect(docs.task.contents())
 	// The run's own task decides the split, so the evaluated rows replace it only afterwards.
 	if s.promptsOnly() {
 		err = findTrainedPrompts(ctx, docs, o, evaluated)

@@ -20,15 +20,15 @@ type wording struct {
 const systemSample = 100
 
 // findWording returns none if nothing is drawn, or for HoldoutHashFull. It ignores errors, which the next full pass reports.
-func (c *corpus) findWording(ctx context.Context) (w wording) {
-	s := c.settings
-	if s.HoldoutHash == HoldoutHashFull || len(s.Validation) > 0 || s.Holdout == holdOutAll {
+func (s *split) findWording(ctx context.Context) (w wording) {
+	all := s.corpus.settings
+	if all.HoldoutHash == HoldoutHashFull || len(all.Validation) > 0 || all.Holdout == holdOutAll {
 		return w
 	}
-	for i := range max(len(s.Sources), 1) {
-		own := s
-		if len(s.Sources) > 0 {
-			own = s.OfSource(i)
+	for i := range max(len(all.Sources), 1) {
+		own := all
+		if len(all.Sources) > 0 {
+			own = all.OfSource(i)
 		}
 		if own.System != "" {
 			w.systems = append(w.systems, own.System)
@@ -37,7 +37,7 @@ func (c *corpus) findWording(ctx context.Context) (w wording) {
 	}
 	// A later stage inherits the rows' own system prompt as data.system, and must still split them as this run does.
 	counts, chats := map[string]int{}, 0
-	_ = c.each(ctx, func(d *document) error {
+	_ = s.corpus.each(ctx, func(d *document) error {
 		if d.Kind != rowdecode.Conversation || chats == systemSample {
 			return errStop
 		}

@@ -46,7 +46,7 @@ func (c *corpus) probeVideos(f *file, only, imageColumn string) (_ string, cause
 		return "", nil // reading the file reports it
 	}
 	defer in.Close()
-	p := &pass{corpus: &corpus{decoder: c.decoder, log: orDiscard(nil), logged: map[string]bool{}}, decoder: c.decoder, input: in}
+	p := &pass{corpus: emptyCorpus(c.decoder, nil), decoder: c.decoder, input: in}
 	options, root := p.allColumns(), c.imageRoot(f)
 	options.IgnoresVectors = true
 	n, failures, guesses := 0, 0, 0

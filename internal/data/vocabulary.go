@@ -39,11 +39,11 @@ func loadTokenizer(s Settings, model *tokenizer.Tokenizer) (*tokenizer.Tokenizer
 func (c cache) trainTokenizer(ctx context.Context, docs *corpus) (*tokenizer.Tokenizer, string, error) {
 	vocabSize := docs.settings.VocabSize
 	prefix := fmt.Appendf(nil, "gofsdp tokenizer %d %d\n", trainerFormat, vocabSize)
-	if err := docs.split(ctx, digestOf{prefix: prefix, trainingOnly: true}); err != nil {
+	if err := docs.split.choose(ctx, digestOf{prefix: prefix, trainingOnly: true}); err != nil {
 		return nil, "", err
 	}
-	if docs.excluded.leavesNothing() {
-		docs.reportExclusions()
+	if docs.split.excluded.leavesNothing() {
+		docs.split.reportExclusions()
 		return nil, "", docs.refused()
 	}
 	name := fmt.Sprintf("%x.tokenizer.json", docs.digest)
@@ -122,7 +122,7 @@ func trainingTexts(ctx context.Context, c *corpus) iter.Seq2[string, error] {
 		number := 0
 		err := c.each(ctx, func(d *document) error {
 			for text := range d.Texts {
-				if !c.held.has(number) && !c.excluded.rows.has(number) && !yield(text, nil) {
+				if c.split.trainsOn(number) && !yield(text, nil) {
 					return errStop
 				}
 			}

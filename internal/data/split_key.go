@@ -5,12 +5,59 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
+	"github.com/gofsdp/gofsdp/internal/data/rows"
 )
 
-// splitsByPrompt reports whether Settings.HoldoutBy changes the split. Preference pairs are always
+const commonImageCorrection = "rows about an image that nearly all rows have are split by their text"
+
+// splitKeys gives each document of a scan the key from which it draws: a hash of its contents or its prompt, without the wording.
+type splitKeys struct {
+	fixed      wording
+	common     openings // nil unless prompts are the keys
+	keepsItems bool     // the items of a row get the key of its first
+	laterItems int      // documents that got such a key
+
+	previous    rows.Row
+	previousKey uint64
+	buf         []byte
+}
+
+// byPrompt reports whether Settings.HoldoutBy changes the split. Preference pairs are always
 // split by prompt; see hashRow.
-func (c *corpus) splitsByPrompt() bool {
-	return c.settings.HoldoutBy == HoldoutByPrompt && !c.settings.hasPairs() && c.threshold > 0 && c.threshold != holdOutAll
+func (s *split) byPrompt() bool {
+	return s.corpus.settings.HoldoutBy == HoldoutByPrompt && !s.corpus.settings.hasPairs() && s.isDrawn()
+}
+
+// findKeys reads the first rows, to learn what most of them share.
+func (s *split) findKeys(ctx context.Context) splitKeys {
+	k := splitKeys{keepsItems: !s.splitsItems}
+	if s.threshold > 0 {
+		k.fixed = s.findWording(ctx)
+	}
+	if s.byPrompt() || s.corpus.settings.hasPairs() && s.corpus.images != nil && s.isDrawn() {
+		k.common = s.findOpenings(ctx, k.fixed)
+	}
+	return k
+}
+
+// next takes the documents in order.
+func (k *splitKeys) next(d *document) uint64 {
+	bare := k.fixed.remove(d)
+	if bare != d {
+		k.buf = bare.hashRow(k.buf)
+	}
+	key := bare.splitKey
+	if k.common != nil && (d.Rejected == nil || k.common.hasImages(bare.lastTurn())) {
+		if prompt, ok := k.common.promptKey(bare); ok {
+			key = prompt
+		}
+	}
+	if k.keepsItems && d.Row.IsItem() && rows.AreSiblings(d.Row.Where(), k.previous.Where()) {
+		key = k.previousKey
+		k.laterItems++
+	}
+	k.previous, k.previousKey = d.Row, key
+	return key
 }
 
 // openings are the prompts with which most chats start before they continue, such as a greeting or
@@ -23,11 +70,11 @@ func (o openings) hasImages(t turn) bool { return t.images != 0 && o[content{t.i
 const openingSample = 1000
 
 // findOpenings ignores errors, which the next full pass reports.
-func (c *corpus) findOpenings(ctx context.Context, fixed wording) openings {
+func (s *split) findOpenings(ctx context.Context, fixed wording) openings {
 	counts := map[content]int{}
 	images := map[uint64]int{}
 	rows := 0
-	_ = c.each(ctx, func(d *document) error {
+	_ = s.corpus.each(ctx, func(d *document) error {
 		turns := slices.Collect(fixed.remove(d).turns)
 		for _, t := range turns[:max(len(turns)-1, 0)] {
 			counts[t.question()]++
@@ -48,7 +95,7 @@ func (c *corpus) findOpenings(ctx context.Context, fixed wording) openings {
 	}
 	if key := imageref.Common(images, rows); key != 0 {
 		found[content{key, anySystem}] = true
-		c.Correct(commonImageCorrection)
+		s.corpus.Correct(commonImageCorrection)
 	}
 	return found
 }
@@ -71,8 +118,8 @@ func (o openings) promptKey(d *document) (key uint64, ok bool) {
 }
 
 // noteUnusedHoldoutBy says why Settings.HoldoutBy has no effect on the last scan, unless nothing is held out.
-func (c *corpus) noteUnusedHoldoutBy() {
-	switch {
+func (s *split) noteUnusedHoldoutBy() {
+	switch c := s.corpus; {
 	case c.settings.HoldoutBy != HoldoutByPrompt:
 	case len(c.settings.Validation) > 0:
 		c.log("data: data.holdout_by has no effect with data.validation")
@@ -96,8 +143,8 @@ func (d *Data) CountPrompts(ctx context.Context) (rows, distinct int, err error)
 		return 0, 0, err
 	}
 	var keys []uint64
-	fixed := c.findWording(ctx)
-	common := c.findOpenings(ctx, fixed)
+	fixed := c.split.findWording(ctx)
+	common := c.split.findOpenings(ctx, fixed)
 	err = c.each(ctx, func(doc *document) error {
 		if key, ok := common.promptKey(fixed.remove(doc)); ok && !doc.file.validation {
 			keys = append(keys, key)
