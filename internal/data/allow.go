@@ -1,11 +1,13 @@
 package data
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
@@ -68,6 +70,16 @@ func (r *reporter) logOnce(about keyPrefix, format string, args ...any) {
 		r.logged[id] = true
 		about.logger(r.log)(format, args...)
 	}
+}
+
+// keepLines also appends what r logs to lines, until stop is called. Lines of progress in the returned context are not kept.
+func (r *reporter) keepLines(ctx context.Context, lines *[]string) (_ context.Context, stop func()) {
+	log := r.log
+	r.log = func(format string, args ...any) {
+		*lines = append(*lines, fmt.Sprintf(format, args...))
+		log(format, args...)
+	}
+	return progress.WithLog(ctx, progress.Log(ctx, log)), func() { r.log = log }
 }
 
 // gate returns the logger for a warning that announces a wrong result. If the check applies, that

@@ -58,18 +58,18 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 	}
 	c.tokenizer, _ = e.(chat.Tokenizer)
 	prefix := binary.LittleEndian.AppendUint32(fmt.Appendf(nil, "gofsdp tokens %d\n%s", textFormat, fingerprint[:]), uint32(eot))
-	err := c.scanOrRestore(ctx, prefix)
+	err := cachedScan{c, prefix}.run(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if c.settings.System != "" && !c.chats {
+	if c.settings.System != "" && !c.scanned.Chats {
 		return nil, errNoChats
 	}
-	if c.settings.Instruction != "" && !c.examples {
+	if c.settings.Instruction != "" && !c.scanned.Examples {
 		return nil, errors.New("data.instruction: the rows are plain text, which has no prompts; remove the key, or build such rows with data.template")
 	}
-	if !c.examples {
-		if b.key = c.CorrectedKey(c.digest); len(b.lengths) <= 1<<16 {
+	if !c.scanned.Examples {
+		if b.key = c.CorrectedKey(c.scanned.Digest); len(b.lengths) <= 1<<16 {
 			b.width = 2
 		}
 		return b, nil
@@ -78,7 +78,7 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 		b.encoder = literalEncoder{e, c.tokenizer}
 	}
 	var template [32]byte
-	if c.chats {
+	if c.scanned.Chats {
 		if c.settings.Tokenizer == TokenizerTrain {
 			return nil, errors.New("data.tokenizer: chats need a chat template, which a newly trained tokenizer lacks; use an instruct model's tokenizer")
 		}
@@ -94,9 +94,9 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 		}
 	}
 	b.key = c.CorrectedKey(sha256.Sum256(fmt.Appendf(nil, "gofsdp tokens %d\n%x %x %v %v%s%s",
-		exampleFormat, c.digest, template, c.settings.Loss == lossOnAll, c.settings.BadRows == skipBadRows, c.sourceSalt(), c.images.salt())))
-	if c.chats && c.settings.ChatRendering != wholeChats {
-		b.replyKey = sha256.Sum256(fmt.Appendf(nil, "gofsdp replies 1\n%x %x", b.key, c.replies.variables))
+		exampleFormat, c.scanned.Digest, template, c.settings.Loss == lossOnAll, c.settings.BadRows == skipBadRows, c.sourceSalt(), c.images.salt())))
+	if c.scanned.Chats && c.settings.ChatRendering != wholeChats {
+		b.replyKey = sha256.Sum256(fmt.Appendf(nil, "gofsdp replies 1\n%x %x", b.key, c.scanned.Variables))
 	}
 	return b, nil
 }
@@ -143,8 +143,8 @@ func (b *builder) write(ctx context.Context, f *os.File) error {
 	}
 	tokensSum, indexSum := crc32.New(castagnoli), crc32.New(castagnoli)
 	tokens, index := io.MultiWriter(f, tokensSum), bufio.NewWriterSize(io.MultiWriter(spill, indexSum), 64<<10)
-	h := header{examples: b.corpus.examples, pairs: b.corpus.settings.Rows == rowdecode.PreferenceRows, width: uint32(b.width), key: b.key, endOfText: uint32(b.endOfText), maxID: uint32(b.endOfText)}
-	meter := newMeter(ctx, "tokenized", b.corpus.stats.TextBytes, b.corpus.log)
+	h := header{examples: b.corpus.scanned.Examples, pairs: b.corpus.settings.Rows == rowdecode.PreferenceRows, width: uint32(b.width), key: b.key, endOfText: uint32(b.endOfText), maxID: uint32(b.endOfText)}
+	meter := newMeter(ctx, "tokenized", b.corpus.scanned.Stats.TextBytes, b.corpus.log)
 	var doc entry // sum of the current document's pieces
 	var rejected badRows
 	err = b.encodeAll(ctx, func(x *batch) error {

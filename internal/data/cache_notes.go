@@ -67,7 +67,7 @@ func (o *omittedParts) count(part string, chats int) {
 
 // report warns of each part. Only the user can judge a field of their own, or what a whole rendering drops from the history.
 func (o omittedParts) report(c *corpus) {
-	total := c.stats.Documents
+	total := c.scanned.Stats.Documents
 	whole := c.settings.ChatRendering == wholeChats || c.settings.Loss == lossOnAll
 	for _, part := range slices.Sorted(maps.Keys(o.Parts)) {
 		log := c.log

@@ -14,62 +14,38 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
-	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
-// scanResult is the state of a corpus after its scan, in the form that a scan file stores. Whatever a scan
-// leaves for later steps belongs here, and whatever it reads belongs in scanFileName.
-type scanResult struct {
-	Stats           Stats
-	Held            bitset
-	HeldDocs        int
-	Excluded        bitset
-	Account         rowcount.Counts
-	Threshold       float64
-	Examples, Chats bool
-	Digest          [32]byte
-
-	ThinkingOn, ThinkingOff int
-	Variables               [32]byte
-	DroppedBytes            int
-	DroppedExample          byte
-	Corrections, Salts      []string
-
-	LeakedHeldOut, LeakedTask, LeakedImages int
-	TaskRows, ImageRows                     int
-	FirstTaskRow                            string
-
-	Requests        chat.RequestSummary
-	ReplayMatches   bitset
-	SourceDocuments []int
-	Tails           []int64  // by file
-	Checksums       []uint64 // by file
-	Images          imageFiles
-	Log             []string
+// cachedScan keeps the scan of a corpus in a scan file.
+type cachedScan struct {
+	*corpus
+	prefix []byte // see digestOf
 }
 
-// scanOrRestore scans and splits the corpus, unless the cache has the result for these files and settings.
-func (c *corpus) scanOrRestore(ctx context.Context, prefix []byte) error {
-	scan := func(ctx context.Context) error {
-		err := c.split.choose(ctx, digestOf{prefix: prefix})
-		if err != nil {
-			c.refusals = nil // the warnings may explain the error
-		}
-		c.stats.MarkedWrong = c.reportColumns()
-		if err == nil && c.refused() == nil {
-			c.split.reportExclusions()
-			c.classes.report(c.log)
-		}
-		return cmp.Or(err, c.refused())
+// splitAndReport does the work that a scan file saves.
+func (c cachedScan) splitAndReport(ctx context.Context) error {
+	err := c.split.choose(ctx, digestOf{prefix: c.prefix})
+	if err != nil {
+		c.refusals = nil // the warnings may explain the error
 	}
+	c.scanned.Stats.MarkedWrong = c.reportColumns()
+	if err == nil && c.refused() == nil {
+		c.split.reportExclusions()
+		reportLostClasses(c.scanned.lostClasses, c.log)
+	}
+	return cmp.Or(err, c.refused())
+}
+
+// run scans and splits the corpus, unless the cache has the result for these files and settings.
+func (c cachedScan) run(ctx context.Context) error {
 	if c.cacheDir == "" || c.split.holdsOutAll() {
-		return scan(ctx)
+		return c.splitAndReport(ctx)
 	}
-	name, wait, err := c.scanFileName(ctx, prefix)
+	name, wait, err := c.fileName(ctx)
 	if err != nil { // the scan reports an unreadable file
-		return scan(ctx)
+		return c.splitAndReport(ctx)
 	}
 	path := filepath.Join(c.cacheDir, name)
 	if r, err := readScanResult(ctx, path); err == nil && r.Images.areCurrent(ctx, c.images) {
@@ -85,24 +61,23 @@ func (c *corpus) scanOrRestore(ctx context.Context, prefix []byte) error {
 		scanned = true
 		c.heldOutRows = &scanWriter{file: f}
 		defer func() { c.heldOutRows = nil }()
-		var r scanResult
-		if r, scanErr = c.record(ctx, scan); scanErr != nil {
+		if scanErr = c.record(ctx); scanErr != nil {
 			return scanErr
 		}
-		return c.heldOutRows.finish(r)
+		return c.heldOutRows.writeResult(c.scanned)
 	})
 	switch {
 	case !scanned: // a read-only cache may still have the tokens
-		return scan(ctx)
+		return c.splitAndReport(ctx)
 	case err == nil:
 		c.scanFile = name
 	}
 	return scanErr
 }
 
-// scanFileName hashes all that a scan depends on, except the image files that its rows name. The caller
+// fileName hashes all that a scan depends on, except the image files that its rows name. The caller
 // waits for the returned time before it reads the files; see fileStamp.untilReliable.
-func (c *corpus) scanFileName(ctx context.Context, prefix []byte) (name string, wait time.Duration, _ error) {
+func (c cachedScan) fileName(ctx context.Context) (name string, wait time.Duration, _ error) {
 	s := c.settings
 	sources, _ := json.Marshal(s.Sources) // they hold pointers; cannot fail
 	s.Sources = nil
@@ -120,7 +95,7 @@ func (c *corpus) scanFileName(ctx context.Context, prefix []byte) (name string, 
 	s.ReplayKeys = nil
 
 	h := sha256.New()
-	fmt.Fprintf(h, "gofsdp scan\n%s\n%x\n%#v\n%s\n%v %q\n", programIdentity(), prefix, s, sources, c.split.threshold, c.Corrections.Names)
+	fmt.Fprintf(h, "gofsdp scan\n%s\n%x\n%#v\n%s\n%v %q\n", programIdentity(), c.prefix, s, sources, c.split.threshold, c.Corrections.Names)
 	fmt.Fprintln(h, c.task.heldOut, c.task.rows)
 	for _, candidate := range c.replay.candidates {
 		fmt.Fprintln(h, candidate.question)
@@ -150,38 +125,29 @@ func (c *corpus) scanFileName(ctx context.Context, prefix []byte) (name string, 
 	return fmt.Sprintf("%x.scan", h.Sum(nil)), wait, nil
 }
 
-// record runs scan, and returns its results with the lines that it logged.
-func (c *corpus) record(ctx context.Context, scan func(context.Context) error) (scanResult, error) {
+// record is splitAndReport, and completes c.scanned for the scan file.
+func (c cachedScan) record(ctx context.Context) error {
 	var lines []string
-	log := c.log
-	c.log = func(format string, args ...any) {
-		lines = append(lines, fmt.Sprintf(format, args...))
-		log(format, args...)
-	}
+	logged, stop := c.keepLines(ctx, &lines)
 	references := c.collectImagePaths()
-	err := scan(progress.WithLog(ctx, progress.Log(ctx, log)))
-	c.log = log
+	err := c.splitAndReport(logged)
+	stop()
 	c.onImagePath = nil
 	if err != nil {
-		return scanResult{}, err
+		return err
 	}
-	r := scanResult{
-		Stats: c.stats, Examples: c.examples, Chats: c.chats, Digest: c.digest,
-		ThinkingOn: c.replies.thinkingOn, ThinkingOff: c.replies.thinkingOff, Variables: c.replies.variables,
-		DroppedBytes: c.dropped.count, DroppedExample: c.dropped.example, Corrections: c.Corrections.Names, Salts: c.Corrections.Salts,
-		LeakedHeldOut: c.leaks.heldOut, LeakedTask: c.leaks.task, LeakedImages: c.leaks.images,
-		TaskRows: c.leaks.taskRows, ImageRows: c.leaks.imageRows, FirstTaskRow: c.leaks.firstTaskRow,
-		ReplayMatches: c.replay.matches, Images: c.images.describeFiles(ctx, *references), Log: lines, Requests: c.requests,
-		Held: c.split.held, HeldDocs: c.split.heldDocs, Threshold: c.split.threshold, Excluded: c.split.excluded.rows, Account: c.account,
-	}
-	for _, s := range c.sources {
-		r.SourceDocuments = append(r.SourceDocuments, s.scanned.documents)
+	r, s := &c.scanned, c.split
+	r.Held, r.HeldDocs, r.Excluded, r.Threshold = s.held, s.heldDocs, s.excluded.rows, s.threshold
+	r.Corrections, r.Salts = c.Corrections.Names, c.Corrections.Salts
+	r.Images, r.Log = c.images.describeFiles(ctx, *references), lines
+	for _, source := range c.sources {
+		r.SourceDocuments = append(r.SourceDocuments, source.scanned.documents)
 	}
 	for _, f := range c.files {
 		r.Tails = append(r.Tails, f.tailAt)
 		r.Checksums = append(r.Checksums, f.checksum)
 	}
-	return r, nil
+	return nil
 }
 
 // collectImagePaths returns a list to which the following passes add each distinct path of an image.
@@ -199,19 +165,9 @@ func (c *corpus) collectImagePaths() *[]imageReference {
 }
 
 // restore is the inverse of record.
-func (c *corpus) restore(r scanResult) {
-	c.summary = summary{
-		stats: r.Stats, examples: r.Examples, chats: r.Chats, digest: r.Digest,
-		replies: replySummary{r.ThinkingOn, r.ThinkingOff, r.Variables},
-		dropped: droppedBytes{r.DroppedBytes, r.DroppedExample},
-		leaks: leaks{
-			heldOut: r.LeakedHeldOut, task: r.LeakedTask, images: r.LeakedImages,
-			taskRows: r.TaskRows, imageRows: r.ImageRows, firstTaskRow: r.FirstTaskRow,
-		},
-	}
+func (c cachedScan) restore(r scanResult) {
+	c.scanned = r
 	c.split.assignment = assignment{held: r.Held, heldDocs: r.HeldDocs, excluded: exclusions{rows: r.Excluded}}
-	c.account = r.Account
-	c.requests = r.Requests
 	c.split.threshold = r.Threshold
 	c.replay.matches = r.ReplayMatches
 	c.Corrections = rowdecode.Corrections{Names: r.Corrections, Salts: r.Salts}

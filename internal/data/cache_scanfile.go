@@ -38,8 +38,7 @@ type heldOutRow struct {
 	Images                           [][sha256.Size]byte
 }
 
-// scanWriter writes a scan file. Only finish reports an error, because a scan does not need the file.
-// A nil writer discards the rows.
+// scanWriter is the audit that writes a scan file. Only writeResult reports an error, because a scan does not need the file.
 type scanWriter struct {
 	file *os.File
 	sum  hash.Hash32
@@ -50,9 +49,6 @@ type scanWriter struct {
 
 // reset precedes each scan.
 func (w *scanWriter) reset() {
-	if w == nil {
-		return
-	}
 	_, err := w.file.Seek(0, io.SeekStart)
 	w.err = cmp.Or(err, w.file.Truncate(0))
 	w.sum = crc32.New(castagnoli)
@@ -60,8 +56,8 @@ func (w *scanWriter) reset() {
 	w.rows = gob.NewEncoder(w.out)
 }
 
-func (w *scanWriter) add(d *document) {
-	if w == nil || w.err != nil || d.Kind == rowdecode.PlainText {
+func (w *scanWriter) add(d placed) {
+	if !d.held || w.err != nil || d.Kind == rowdecode.PlainText {
 		return
 	}
 	row := heldOutRow{
@@ -74,12 +70,12 @@ func (w *scanWriter) add(d *document) {
 	w.err = w.rows.Encode(row)
 }
 
-func (w *scanWriter) finish(r scanResult) error {
-	if err := cmp.Or(w.err, w.out.Flush()); err != nil {
-		return err
-	}
+func (w *scanWriter) finish(*scanResult) { w.err = cmp.Or(w.err, w.out.Flush()) }
+
+// writeResult follows the last scan.
+func (w *scanWriter) writeResult(r scanResult) error {
 	offset, err := w.file.Seek(0, io.SeekCurrent)
-	if err := cmp.Or(err, gob.NewEncoder(w.out).Encode(r), w.out.Flush()); err != nil {
+	if err := cmp.Or(w.err, err, gob.NewEncoder(w.out).Encode(r), w.out.Flush()); err != nil {
 		return err
 	}
 	le := binary.LittleEndian

@@ -52,7 +52,7 @@ func (u *unfinishedCounts) merge(other unfinishedCounts) {
 	u.malformed += other.malformed
 }
 
-func (u unfinishedCounts) report(finished int, c *corpus) {
+func (u unfinishedCounts) report(finished int, r *reporter) {
 	n := u.cutOff + u.failed + u.malformed
 	if n == 0 {
 		return
@@ -65,9 +65,9 @@ func (u unfinishedCounts) report(finished int, c *corpus) {
 		reasons += "; to keep more, generate again with a larger --tokens"
 	}
 	rows := text.Count(finished+n, "generated row")
-	if n > finished && c.enforces(AllowUnfinishedReplies) {
-		c.gate(AllowUnfinishedReplies)("too little is left to train on without %d of %s: %s", n, rows, reasons)
+	if n > finished && r.enforces(AllowUnfinishedReplies) {
+		r.gate(AllowUnfinishedReplies)("too little is left to train on without %d of %s: %s", n, rows, reasons)
 		return
 	}
-	c.log("warning: left out %d of %s: %s", n, rows, reasons)
+	r.log("warning: left out %d of %s: %s", n, rows, reasons)
 }

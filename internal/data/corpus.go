@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
@@ -32,10 +31,10 @@ type corpus struct {
 	sources []*sourceReader
 	task    taskIndex
 	split   *split
-	summary // of the last scan
+	scanned scanResult // of the last scan
 
 	cacheDir    string      // for scan files; "" keeps none
-	scanFile    string      // the name of the one that has the summary, or ""
+	scanFile    string      // the name of the one that has scanned, or ""
 	heldOutRows *scanWriter // during a scan that is being stored
 	checksLeaks bool        // the current pass needs document.hashWords
 
@@ -45,8 +44,7 @@ type corpus struct {
 	// onImagePath, if set, sees the path of each image file before it is opened.
 	onImagePath func(imageReference)
 
-	stops        atomic.Value // see replyStops
-	missingBytes []byte       // that the tokenizer has no token for
+	missingBytes []byte // that the tokenizer has no token for
 	replay       replayPool
 	// onBadRow, if set, sees each skipped row, and ends the pass by returning false.
 	onBadRow func(rows.Row, error) bool
@@ -438,5 +436,5 @@ func (c *corpus) logFormats() {
 	if len(formats) > 0 {
 		c.logOnce("", "data: detected %s", strings.Join(formats, "; "))
 	}
-	c.logSkipped()
+	skippedIn(c.files).report(&c.reporter)
 }

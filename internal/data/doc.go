@@ -2,8 +2,8 @@
 // their targets and document boundaries.
 //
 // A document is a text file or one row of a dataset. A first pass over the files
-// validates and hashes the documents and splits off the held-out (validation)
-// set. A second pass tokenizes them into a token file, which is memory-mapped.
+// (scan.go) splits off the held-out (validation) set, and shows each document to the
+// audits. A second pass tokenizes them into a token file, which is memory-mapped.
 // Both decode rows in parallel (rows_decodeahead.go), and the cache keeps the results of
 // both (cache_scan.go, cache.go). A Dataset packs one split of the token file, and a
 // Sampler selects the packs of a training step.

@@ -90,7 +90,7 @@ func (b *builder) encodeBatch(x *batch) error {
 			e.first, e.branch = int64(first), int64(branch)
 		} else if d.isExample() {
 			e.first = int64(1 + slices.IndexFunc(ids[1:], func(id int32) bool { return id&noLoss == 0 }))
-		} else if b.corpus.examples {
+		} else if b.corpus.scanned.Examples {
 			e.branch = plainMark
 			if len(ids) > 1 || d.continued {
 				e.first = 1

@@ -210,11 +210,11 @@ func (t *ImageTable) displaces(m Image, shapes []boxes.Shape) bool {
 }
 
 // reportCoordinates logs the findings among that many rows.
-func (c *corpus) reportCoordinates(a boxAudit, total int) {
+func (r columnReport) reportCoordinates(a boxAudit, total int) {
 	const set = "--set data.images.coordinates="
-	unit, of := c.settings.Images.Coordinates, text.Count(total, "row")
+	unit, of := r.settings.Images.Coordinates, text.Count(total, "row")
 	if unit != "" && total > 0 {
-		c.reportConversion(a, total)
+		r.reportConversion(a, total)
 	}
 	if a.rows == 0 {
 		return
@@ -224,12 +224,12 @@ func (c *corpus) reportCoordinates(a boxAudit, total int) {
 			log("warning: %s in %d of %s, such as %s; %s", fault, f.rows, of, f.first, advice)
 		}
 	}
-	warn := func(f boxFault, fault, advice string) { report(c.log, f, fault, advice) }
+	warn := func(f boxFault, fault, advice string) { report(r.log, f, fault, advice) }
 	// A unit that most rows do not fit makes their coordinates useless.
 	checkUnit := func(f boxFault, fault, advice string) {
-		log := c.log
+		log := r.log
 		if 2*f.rows > a.rows {
-			log = c.gate(AllowWrongUnit)
+			log = r.gate(AllowWrongUnit)
 		}
 		report(log, f, fault, advice)
 	}
@@ -243,7 +243,7 @@ func (c *corpus) reportCoordinates(a boxAudit, total int) {
 	case unit != "":
 		checkUnit(a.outside, "a box or point is outside its image",
 			"check that data.images.coordinates ("+unit+") is their unit, and that x comes before y")
-	case c.images.pixelBoxes:
+	case r.images.pixelBoxes:
 		warn(a.outside, "a box or point is outside its image", "this model counts pixels, so if those are from 0 to 1000, convert them with "+set+boxes.Thousandths)
 	default:
 		warn(a.outside, "a box or point is outside Qwen's range of 0 to 1000", "if those are pixels, convert them with "+set+boxes.Pixels)

@@ -137,7 +137,7 @@ func (p *pass) readConvention(f *file, l rowdecode.Layout) *boxes.Convention {
 		return c
 	}
 	defer in.Close()
-	probe := &pass{corpus: emptyCorpus(p.decoder, nil), decoder: p.decoder, input: in}
+	probe := p.probe(in)
 	n := 0
 	for row, err := range limitChats(in.Rows(probe.allColumns())) {
 		if n++; n > maxRows || p.poll() != nil {
@@ -235,20 +235,20 @@ func withMember(object, name string, sizes [][2]int) string {
 }
 
 // reportConversion says what convertCoordinates did to that many rows.
-func (c *corpus) reportConversion(a boxAudit, total int) {
-	unit, of := c.settings.Images.Coordinates, text.Count(total, "row")
+func (r columnReport) reportConversion(a boxAudit, total int) {
+	unit, of := r.settings.Images.Coordinates, text.Count(total, "row")
 	modelUnit, modelWidth := boxes.Thousandths, "1000"
-	if c.images != nil && c.images.pixelBoxes {
+	if r.images != nil && r.images.pixelBoxes {
 		modelUnit, modelWidth = "pixels of the resized image", "resized_sizes[i][0][0]"
 	}
 	if a.rows > 0 {
-		c.log("data: converted boxes and points from %s to %s in %d of %s; %d have none", unit, modelUnit, a.rows, of, total-a.rows)
-	} else if !c.Unanswered {
-		c.log("warning: data.images.coordinates has no effect, because none of %s has an image with a box or point; write them as in [x1, y1, x2, y2] or (x, y)", of)
+		r.log("data: converted boxes and points from %s to %s in %d of %s; %d have none", unit, modelUnit, a.rows, of, total-a.rows)
+	} else if !r.Unanswered {
+		r.log("warning: data.images.coordinates has no effect, because none of %s has an image with a box or point; write them as in [x1, y1, x2, y2] or (x, y)", of)
 	}
 	report := func(f boxFault, finding, advice string) {
 		if f.rows > 0 {
-			c.log("%s in %d of %s, such as %s; %s", finding, f.rows, of, f.first, advice)
+			r.log("%s in %d of %s, such as %s; %s", finding, f.rows, of, f.first, advice)
 		}
 	}
 	report(a.inProse, "data: bare numbers in sentences are converted as coordinates", "if they are transcribed text, put that in double quotes")
@@ -258,9 +258,9 @@ func (c *corpus) reportConversion(a boxAudit, total int) {
 		"if they are on the image, write them outside that text, as "+qwenNotation)
 	report(a.leftInPrompt, "warning: examples and unclear numbers in a prompt are not converted",
 		"if they are on the image, write them in a row's user message as "+qwenNotation)
-	if c.TrainsOnPrompts && !c.settings.BuiltinRewards && unit != modelUnit {
+	if r.TrainsOnPrompts && !r.settings.BuiltinRewards && unit != modelUnit {
 		rowWidth := map[string]string{boxes.Pixels: " * image_sizes[i][0][0]", boxes.Thousandths: " * 1000"}[unit]
-		c.log("warning: Python rewards see two units: replies are in %s, but the row's columns stay in %s; convert an x of completion i with x%s / %s, and a y likewise. "+
+		r.log("warning: Python rewards see two units: replies are in %s, but the row's columns stay in %s; convert an x of completion i with x%s / %s, and a y likewise. "+
 			"The arguments image_sizes and resized_sizes have the [width, height] of each image; verl's extra_info and EasyR1's reward_input have those of one completion", modelUnit, unit, rowWidth, modelWidth)
 	}
 }

@@ -49,15 +49,15 @@ type imageProbe struct {
 }
 
 // probeImages examines all columns of a file, or only one. It ignores the errors that reading the file reports.
-func (c *corpus) probeImages(f *file, only string) (found imageProbe) {
+func (x *decoder) probeImages(f *file, only string) (found imageProbe) {
 	in, err := f.contents().Open()
 	if err != nil {
 		return found
 	}
 	defer in.Close()
-	p := &pass{corpus: emptyCorpus(c.decoder, nil), decoder: c.decoder, input: in}
+	p := x.probe(in)
 	options := p.allColumns()
-	root := c.imageRoot(f)
+	root := x.imageRoot(f)
 	n := 0
 	failures := 0
 	options.IgnoresVectors = true
@@ -97,34 +97,34 @@ func (c *corpus) probeImages(f *file, only string) (found imageProbe) {
 	return found
 }
 
-// warnOfUnreadImages names the columns of images that the last pass left out of c's first file of rows.
-func (c *corpus) warnOfUnreadImages() (unread []string) {
-	i := slices.IndexFunc(c.files, func(f file) bool { return c.audits[f.path] != nil })
+// warnOfUnreadImages names the columns of images that the last pass left out of the first file of rows.
+func (r columnReport) warnOfUnreadImages() (unread []string) {
+	i := slices.IndexFunc(r.files, func(f file) bool { return r.audits[f.path] != nil })
 	if i < 0 {
 		return nil
 	}
-	f := &c.files[i]
-	a := c.audits[f.path]
+	f := &r.files[i]
+	a := r.audits[f.path]
 	if a.hasImages && a.imageColumn == "" { // its messages name their own
 		return nil
 	}
-	if template, err := c.ChatTemplate(); a.readsImages && a.rows == 0 && err == nil && template.CheckImages(chat.Conversation{}) != nil {
+	if template, err := r.ChatTemplate(); a.readsImages && a.rows == 0 && err == nil && template.CheckImages(chat.Conversation{}) != nil {
 		return nil // the rows have failed with that error
 	}
-	if column, _ := c.unreadVideoColumn(f); column != "" { // checkUnreadVideos reports it
+	if column, _ := r.unreadVideoColumn(f); column != "" { // checkUnreadVideos reports it
 		unread = append(unread, column)
 	}
-	for _, column := range c.probeImages(f, "").columns {
-		log := c.gate(AllowUnusedData)
+	for _, column := range r.probeImages(f, "").columns {
+		log := r.gate(AllowUnusedData)
 		fix := fmt.Sprintf("to use them, set data.images.column to %.80q", column)
 		switch {
 		case column == a.imageColumn, a.hasImages && strings.Contains(column, "."):
 			continue
 		case a.hasImages:
-			log = c.log
+			log = r.log
 			fix = fmt.Sprintf("only one column is read, so list them in %.80q if they matter", a.imageColumn)
 		case a.hasVideos: // the column may list their frames
-			log = c.log
+			log = r.log
 		case !a.readsImages:
 			fix += ", with a model that reads images"
 		}

@@ -293,18 +293,22 @@ func (d *document) allImages() []rowImage {
 	return slices.Concat(d.images, d.rejectedImages)
 }
 
-// checkImageColumn rejects a data.images.column or data.videos.column that no row of the last pass had.
-func (c *corpus) checkImageColumn() error {
+// checkMediaColumns rejects a data.images.column or data.videos.column that no row of the last pass had,
+// and rows that it read without their videos.
+func (c *corpus) checkMediaColumns() error {
 	const missing = "data.images.column: no chat or prompt has the column %.40q; correct or remove the key"
-	seen := c.sawImageColumn
+	sawImages, sawVideos := c.sawImageColumn, c.sawVideoColumn
 	for _, s := range c.sources {
 		if name := s.config.Images.Column; name != "" && !s.decoder.sawImageColumn {
 			return s.key.reword(fmt.Errorf(missing, name))
 		}
-		seen = seen || s.decoder.sawImageColumn
+		sawImages, sawVideos = sawImages || s.decoder.sawImageColumn, sawVideos || s.decoder.sawVideoColumn
 	}
-	if name := c.settings.Images.Column; name != "" && !seen && !c.split.holdsOutAll() {
+	if name := c.settings.Images.Column; name != "" && !sawImages && !c.split.holdsOutAll() {
 		return fmt.Errorf(missing, name)
 	}
-	return c.checkVideoColumn()
+	if name := c.settings.Videos.Column; name != "" && name != noVideoColumn && !sawVideos && !c.split.holdsOutAll() {
+		return fmt.Errorf("data.videos.column: no chat or prompt has the column %.40q; correct or remove the key", name)
+	}
+	return c.columnReport().checkUnreadVideos()
 }

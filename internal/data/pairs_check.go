@@ -117,14 +117,14 @@ func (p *promptCounts) merge(file *promptCounts, rows int) {
 }
 
 // report warns of each fault, and refuses one that half of all rows have.
-func (p *promptCounts) report(c *corpus, rows int) {
+func (p *promptCounts) report(r *reporter, rows int) {
 	for fault, count := range p {
 		if count.certain == 0 {
 			continue
 		}
-		log := c.log
+		log := r.log
 		if 2*count.certain >= rows {
-			log = c.gate(AllowBadPrompts)
+			log = r.gate(AllowBadPrompts)
 		}
 		log("warning: "+promptWarnings[fault], fmt.Sprintf("%d of %s", count.certain, text.Count(rows, "row")), count.first)
 	}

@@ -233,8 +233,8 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if err := docs.refused(); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
-	if n := docs.dropped.count; n > 0 {
-		c.log("data: the tokenizer has no token for %s of the data, such as 0x%02x, and drops them", text.Count(n, "byte"), docs.dropped.example)
+	if n := docs.scanned.DroppedBytes; n > 0 {
+		c.log("data: the tokenizer has no token for %s of the data, such as 0x%02x, and drops them", text.Count(n, "byte"), docs.scanned.DroppedExample)
 	}
 	for _, note := range d.BadRowNotes() {
 		c.log("data: %s", note)
@@ -258,19 +258,19 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	if err != nil {
 		return nil, err
 	}
-	d := &Data{MaxID: int32(file.maxID), Stats: docs.stats, Images: docs.images, file: file, cacheDir: c.dir}
+	d := &Data{MaxID: int32(file.maxID), Stats: docs.scanned.Stats, Images: docs.images, file: file, cacheDir: c.dir}
 	d.Stats.Cached, d.Stats.ScanTime, d.Stats.TokenTime = cached, scanned.Sub(began), time.Since(scanned)
 	d.TokenizerDigest, d.TemplateDigest = fmt.Sprintf("sha256:%x", fingerprint), b.templateDigest(docs.settings.Template)
 	d.findings = &findings{StopTokens: b.stopTokens(file), Corrections: docs.Corrections.Names, SourceEnds: docs.sourceEnds()}
-	d.findings.ThinkingOn, d.findings.ThinkingOff = docs.replies.thinkingOn, docs.replies.thinkingOff
+	d.findings.ThinkingOn, d.findings.ThinkingOff = docs.scanned.ThinkingOn, docs.scanned.ThinkingOff
 	d.findings.ReplayMatches = docs.replay.matches
 	if d.findings.replay, err = docs.replay.choose(docs.settings, c.log); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
-	d.findings.Requests = docs.requests
+	d.findings.Requests = docs.scanned.Requests
 	d.findings.Rejected, d.findings.SkippedImages = b.notes.Rejected, b.notes.SkippedImages
 	d.findings.ScanFile = docs.scanFile
-	d.findings.Excluded, d.findings.Rows = docs.split.excluded.rows, docs.account
+	d.findings.Excluded, d.findings.Rows = docs.split.excluded.rows, docs.scanned.Account
 	d.Stats.Incomplete = b.notes.Omitted.Chats
 	b.notes.Omitted.report(docs)
 	omitted, err := d.divide(docs.settings, e, docs.split.held)

@@ -5,14 +5,12 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
 
-	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/promptfile"
@@ -33,7 +31,7 @@ type promptReader struct {
 	skipped  []skippedRows // by file number
 	messages []heldMessage
 	probe    skipProbe
-	sampler  chat.RequestSampler
+	requests requestAudit
 }
 
 // skippedRows are the rows of a file that were decoded, but could not be rendered.
@@ -70,19 +68,15 @@ const promptBatchRows, promptBatchBytes = 128, 128 << 10
 // writePrompts reads the corpus into a prompt file. It logs what it left out, and keeps those lines in the notes.
 func writePrompts(ctx context.Context, c *corpus, t *tokenizer.Tokenizer, key [32]byte, w io.Writer) error {
 	r := &promptReader{corpus: c, tokenizer: t, fileNumbers: map[*file]int{}, skipped: make([]skippedRows, len(c.files))}
+	r.requests.decoder = c.decoder
 	r.notes.RunModes, r.notes.RowModes = map[chat.Thinking]int{}, map[chat.Thinking]int{}
 	for i := range c.files {
 		f := &c.files[i]
 		r.fileNumbers[f] = i
 		r.notes.Files = append(r.notes.Files, promptFileInfo{Validation: f.validation, Source: slices.Index(c.sources, f.source)})
 	}
-	log := c.log
-	defer func() { c.log = log }()
-	ctx = progress.WithLog(ctx, progress.Log(ctx, log)) // lines of progress are not kept
-	c.log = func(format string, args ...any) {
-		r.notes.Log = append(r.notes.Log, fmt.Sprintf(format, args...))
-		log(format, args...)
-	}
+	ctx, stop := c.keepLines(ctx, &r.notes.Log)
+	defer stop()
 	out := promptfile.NewWriter(w, key)
 	if err := r.read(ctx, out); err != nil {
 		return err
@@ -118,10 +112,10 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 			r.logOnce(m.about, m.format, m.where)
 		}
 	}
-	if err := cmp.Or(r.probe.blamedErr(), err, r.checkImageColumn()); err != nil {
+	if err := cmp.Or(r.probe.blamedErr(), err, r.checkMediaColumns()); err != nil {
 		return err
 	}
-	r.notes.Account = r.countRead()
+	r.notes.Account = sumCounts(r.files).account
 	r.split.findMixedSplits()
 	for i, skipped := range r.skipped {
 		f := &r.files[i]
@@ -133,14 +127,13 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 		f.skipped.merge(skipped.badRows)
 		r.notes.Skipped += f.skipped.count
 	}
-	r.stats.Skipped = r.notes.Skipped
 	r.logFormats()
 	r.reportColumns()
 	if r.settings.prefill() != "" && !r.notes.HasPrefill {
 		r.log(`warning: data.assistant_prefill has no effect, because no row's column "prompt" ends with an assistant message`)
 	}
 	r.notes.HasCoordinates = slices.Contains(r.Corrections.Names, coordinatesCorrection)
-	r.notes.Requests = r.summarizeRequests(&r.sampler, r.notes.HasChats)
+	r.notes.Requests = r.requests.summarize(r.notes.HasChats)
 	r.notes.SkippedImages = r.images.skippedImages()
 	r.notes.Images = r.images.describeFiles(ctx, *references)
 	return r.refused()
@@ -272,7 +265,7 @@ func (r *promptReader) store(p *pendingPrompt, out *promptfile.Writer) error {
 	if p.record == nil {
 		return r.skip(p, p.Row.Bad(errors.New("the prompt is empty")))
 	}
-	p.sampleRequest(&r.sampler)
+	r.requests.addPrompt(p)
 	if p.flaws.otherSplit {
 		r.notes.OtherSplit.set(r.notes.Rows)
 	}

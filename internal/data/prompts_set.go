@@ -96,7 +96,7 @@ func (c cache) preparePrompts(ctx context.Context, docs *corpus, t *tokenizer.To
 	}
 	d.summarizePrompts(ctx, stops)
 	r.dropHeldOutCopies(d)
-	d.findings.Excluded, d.findings.Rows = r.split.excluded.rows, r.account
+	d.findings.Excluded, d.findings.Rows = r.split.excluded.rows, r.scanned.Account
 	d.Stats.Cached, d.Stats.ScanTime = cached, time.Since(began)
 	return d, nil
 }
@@ -143,7 +143,7 @@ func (r *promptSet) open(t *tokenizer.Tokenizer) (*Data, error) {
 	r.rows = nil                  // saves memory
 	endOfText, _ := t.EndOfText() // only pads
 	file := &tokenFile{endOfText: uint32(max(endOfText, 0))}
-	d := &Data{Prompts: prompts, Images: r.images, Stats: r.stats, file: file}
+	d := &Data{Prompts: prompts, Images: r.images, Stats: r.scanned.Stats, file: file}
 	d.Train = &Dataset{file: file, length: r.settings.SequenceLength}
 	d.HeldOut = &Dataset{file: file, length: r.settings.SequenceLength}
 	return d, nil
@@ -153,14 +153,14 @@ func (r *promptSet) open(t *tokenizer.Tokenizer) (*Data, error) {
 func (r *promptSet) load() error {
 	s, notes := &r.settings, &r.stored.notes
 	r.images = notes.Images.newTable(*s)
-	r.stats = Stats{Documents: notes.Rows, Skipped: notes.Skipped, PlainPrompts: notes.HasPlain}
+	r.scanned = scanResult{Stats: Stats{Documents: notes.Rows, Skipped: notes.Skipped, PlainPrompts: notes.HasPlain}}
 	r.rows = make([]promptRow, 0, notes.Rows)
 	drops := map[int]bool{-1: s.LongRows == dropLongRows} // by source
 	for i := range s.Sources {
 		drops[i] = s.OfSource(i).LongRows == dropLongRows
 	}
 	prompts := make([]Prompt, 0, notes.Rows)
-	copies, check := map[uint64]uint64{}, &leakCheck{task: r.task}
+	copies, check := map[uint64]uint64{}, &leakAudit{task: r.task}
 	err := r.stored.Each(func(stored promptfile.Row) error {
 		prompts = append(prompts, r.newPrompt(stored))
 		row := promptRow{
@@ -176,14 +176,14 @@ func (r *promptSet) load() error {
 		switch drop := drops[row.file.Source]; {
 		case r.excludePrompt(len(prompts)-1, stored):
 		case drop && s.limitsPrompts() && len(row.PromptIDs) > s.PromptLength:
-			r.stats.Dropped++
+			r.scanned.Stats.Dropped++
 		case len(row.PromptIDs)+s.CompletionLength <= s.SequenceLength:
 			r.rows = append(r.rows, row)
 			if r.task.rows != nil && !r.split.holdsOutPrompt(row) {
 				check.addTrained(decodeTurns(stored.Turns))
 			}
 		case drop:
-			r.stats.Dropped++
+			r.scanned.Stats.Dropped++
 		default:
 			r.tooLong = append(r.tooLong, row.Prompt)
 		}
@@ -192,11 +192,11 @@ func (r *promptSet) load() error {
 	if err != nil {
 		return fmt.Errorf("data.cache_dir: %w; clear the cache", err)
 	}
-	r.leaks = check.finish()
+	check.finish(&r.scanned)
 	r.split.reportLeaks()
-	r.account.Add(notes.Account)
-	r.account.LeaveOut(rowcount.TooLong, r.stats.Dropped)
-	r.split.excluded.addTo(&r.account)
+	r.scanned.Account.Add(notes.Account)
+	r.scanned.Account.LeaveOut(rowcount.TooLong, r.scanned.Stats.Dropped)
+	r.split.excluded.addTo(&r.scanned.Account)
 	r.split.reportExclusions()
 	return r.refused()
 }
@@ -300,14 +300,14 @@ func (r *promptSet) dropHeldOutCopies(d *Data) {
 		r.log("data: the %d held-out rows have %s; each is evaluated once", len(all), text.Count(len(distinct), "distinct prompt"))
 	}
 	d.Prompts.HeldOut = distinct
-	r.account.HeldOut = len(distinct)
-	r.account.LeaveOut(rowcount.HeldOutCopy, len(all)-len(distinct))
+	r.scanned.Account.HeldOut = len(distinct)
+	r.scanned.Account.LeaveOut(rowcount.HeldOutCopy, len(all)-len(distinct))
 }
 
 // checkLengths reports the prompts that leave no room for a completion. None is truncated, since that
 // would change the question.
 func (r *promptSet) checkLengths() error {
-	s, of := r.settings, text.Count(r.stats.Documents, "prompt")
+	s, of := r.settings, text.Count(r.scanned.Stats.Documents, "prompt")
 	if len(r.tooLong) > 0 {
 		longest := slices.MaxFunc(r.tooLong, func(a, b *Prompt) int { return len(a.PromptIDs) - len(b.PromptIDs) })
 		tokens := len(longest.PromptIDs)
@@ -316,17 +316,17 @@ func (r *promptSet) checkLengths() error {
 			s.SequenceLength, len(r.tooLong), of, s.CompletionLength, longest.Where, tokens, tokens+s.CompletionLength)
 	}
 	switch {
-	case r.stats.Dropped == 0:
+	case r.scanned.Stats.Dropped == 0:
 	case s.limitsPrompts() && len(r.rows) == 0:
 		return fmt.Errorf("train.grpo.max_prompt_length: %d is too short for any prompt; raise it", s.PromptLength)
 	case s.limitsPrompts():
-		r.log("warning: dropped %d of %s: they are longer than train.grpo.max_prompt_length (%d)", r.stats.Dropped, of, s.PromptLength)
+		r.log("warning: dropped %d of %s: they are longer than train.grpo.max_prompt_length (%d)", r.scanned.Stats.Dropped, of, s.PromptLength)
 	case len(r.rows) == 0:
 		return fmt.Errorf("data.sequence_length: %d is too short for any prompt with train.grpo.max_completion_length (%d); raise it",
 			s.SequenceLength, s.CompletionLength)
 	default:
 		r.log("warning: dropped %d of %s: with a completion of %d tokens, "+text.TooLong+" (%d)",
-			r.stats.Dropped, of, s.CompletionLength, s.SequenceLength)
+			r.scanned.Stats.Dropped, of, s.CompletionLength, s.SequenceLength)
 	}
 	return nil
 }
@@ -354,7 +354,7 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 			overlap = append(overlap, row.Where)
 			continue
 		}
-		r.account.Trained++
+		r.scanned.Account.Trained++
 		copies := 1
 		if source := row.file.Source; source >= 0 {
 			copies = max(r.settings.Sources[source].Repeat, 1)
@@ -376,7 +376,7 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 	case overlap != nil:
 		r.log("warning: not training on %s whose prompt is also in data.validation; the first is %s", text.Count(len(overlap), "row"), overlap[0])
 	}
-	r.account.LeaveOut(rowcount.Leaked, len(overlap))
+	r.scanned.Account.LeaveOut(rowcount.Leaked, len(overlap))
 	r.countImageLeaks(p)
 	p.HeldOut = pick(p.HeldOut, p.shuffle(len(p.HeldOut), 0))
 	return p, nil

@@ -155,7 +155,7 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 			err = fmt.Errorf("%w (correct or remove the row: a task skips none, because that would change its score)", bad.cause)
 		}
 		if err == nil {
-			err = c.checkUnreadVideos()
+			err = c.columnReport().checkUnreadVideos()
 		}
 		if err != nil {
 			yield(Prompt{}, err)
@@ -165,7 +165,7 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 				c.enforce(func(check string) bool { return s.Allows(check) || !slices.Contains(TaskChecks, check) })
 			}
 			if !yieldsBadRows {
-				c.logSkipped()
+				skippedIn(c.files).report(&c.reporter)
 			}
 			c.reportColumns()
 			if err := c.refused(); err != nil {
@@ -206,19 +206,6 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 		q.Stops = c.replyStops(t)
 	}
 	return q, err
-}
-
-// replyStops returns the token with which the chat template ends a reply, if there is one. It is safe for concurrent use.
-func (c *corpus) replyStops(t *tokenizer.Tokenizer) []int32 {
-	if stops := c.stops.Load(); stops != nil {
-		return stops.([]int32)
-	}
-	var stops []int32
-	if template, err := c.ChatTemplate(); err == nil {
-		stops = template.StopTokens(t)
-	}
-	c.stops.Store(stops)
-	return stops
 }
 
 func (r QuestionReader) render(c *corpus, d *document, t *tokenizer.Tokenizer) (Question, error) {

@@ -40,21 +40,26 @@ func (p *replayPool) match(question content) {
 	}
 }
 
-func (p *replayPool) matchRow(d *document) {
-	if len(p.candidates) == 0 || d.Kind == rowdecode.PlainText {
+// replayAudit matches the candidates of a pool with the rows and the task.
+type replayAudit struct {
+	*replayPool
+	task taskIndex
+}
+
+func (a replayAudit) add(d placed) {
+	if len(a.candidates) == 0 || d.Kind == rowdecode.PlainText {
 		return
 	}
 	for t := range d.turns {
-		p.match(t.question())
+		a.match(t.question())
 	}
 }
 
-func (p *replayPool) matchTask(task taskIndex) {
-	for _, row := range task.rows {
-		for _, c := range row.contents {
-			p.match(c)
-		}
+func (a replayAudit) finish(r *scanResult) {
+	for _, c := range a.task.contents() {
+		a.match(c)
 	}
+	r.ReplayMatches = a.matches
 }
 
 // choose returns the prompts in the order in which replay takes them. It follows the matching of all rows.

@@ -6,14 +6,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 )
 
-// countRead sums what the last pass has read and left out.
-func (c *corpus) countRead() (counts rowcount.Counts) {
-	for _, f := range c.files {
-		counts.Add(f.counts.account)
-	}
-	return counts
-}
-
 // Rows says what becomes of each row in a run that reaches all of them. It is nil for random data.
 func (d *Data) Rows() *rowcount.Counts {
 	var counts rowcount.Counts

@@ -213,51 +213,53 @@ func (d *document) repeats(v gjson.Result, proseOnly bool, examined *int) bool {
 	return true
 }
 
+// columnReport judges the column audits of the files that one decoder has read in the last pass.
+type columnReport struct {
+	*decoder
+	*reporter
+	files  []file
+	images *ImageTable
+}
+
+func (c *corpus) columnReport() columnReport {
+	return columnReport{c.decoder, &c.reporter, c.files, c.images}
+}
+
 // reportColumns logs what the last pass left out of the rows, and returns the
 // number of rows that are marked as wrong.
 func (c *corpus) reportColumns() (wrong int) {
 	for _, s := range c.sources {
-		alone := corpus{decoder: s.decoder, reporter: *c.forSource(s.key), files: s.files, images: c.images}
-		wrong += alone.reportAudits()
+		wrong += columnReport{s.decoder, c.forSource(s.key), s.files, c.images}.report()
 	}
-	return wrong + c.reportAudits()
+	return wrong + c.columnReport().report()
 }
 
-// reportAudits is reportColumns for the files that c's own decoder has read.
-func (c *corpus) reportAudits() (wrong int) {
-	total := 0
-	label := ""
-	ignored := map[string]int{}
-	unused := map[string]bool{}
-	var inPython string
-	var unfinished unfinishedCounts
-	var splits splitCounts
-	var coordinates boxAudit
-	var prompts promptCounts
+func (r columnReport) report() (wrong int) {
+	var all columnAudit
 	var answers rowCounts
-	var replyColumn string
-	for _, f := range c.files {
-		a := c.audits[f.path]
-		if c.decoderOf(f.source) == c.decoder || c.sources == nil {
+	ignored, unused := map[string]int{}, map[string]bool{}
+	for _, f := range r.files {
+		a := r.audits[f.path]
+		if f.source == nil || f.source.decoder == r.decoder {
 			answers.merge(f.counts)
 		}
 		if a == nil {
 			continue
 		}
-		a.tokenizer.report(f.path, c)
-		a.empty.report(f.path, c.log)
-		replyColumn = cmp.Or(replyColumn, a.replyColumn)
-		coordinates.merge(a.coordinates)
-		inPython = cmp.Or(inPython, a.inPython)
-		unfinished.merge(a.unfinished)
-		prompts.merge(&a.prompts, a.rows)
-		total = total + a.rows
-		wrong = wrong + a.wrong
+		a.tokenizer.report(f.path, r.reporter)
+		a.empty.report(f.path, r.log)
+		all.replyColumn = cmp.Or(all.replyColumn, a.replyColumn)
+		all.coordinates.merge(a.coordinates)
+		all.inPython = cmp.Or(all.inPython, a.inPython)
+		all.unfinished.merge(a.unfinished)
+		all.prompts.merge(&a.prompts, a.rows)
+		all.rows += a.rows
+		wrong += a.wrong
 		if a.wrong > 0 {
-			label = a.label
+			all.label = a.label
 		}
-		if !f.validation && c.settings.Holdout != holdOutAll {
-			splits.merge(a.splits)
+		if !f.validation && r.settings.Holdout != holdOutAll {
+			all.splits.merge(a.splits)
 		}
 		for part, n := range a.ignored {
 			if part != fmt.Sprintf(seemsWrong, a.classes) {
@@ -270,53 +272,53 @@ func (c *corpus) reportAudits() (wrong int) {
 			}
 		}
 	}
-	for _, column := range c.warnOfUnreadImages() {
+	for _, column := range r.warnOfUnreadImages() {
 		delete(unused, column)
 		maps.DeleteFunc(ignored, func(part string, _ int) bool { return strings.HasPrefix(part, fmt.Sprintf("column %.40q", column)) })
 	}
-	answers.report(c)
-	if c.enforces(AllowUnfinishedReplies) && !c.settings.promptsOnly() {
+	answers.report(r.reporter)
+	if r.enforces(AllowUnfinishedReplies) && !r.settings.promptsOnly() {
 		delete(ignored, unfinishedPart) // those rows are excluded
 	}
-	if replyColumn != "" {
-		delete(unused, replyColumn)
-		c.gate(AllowUnusedData)("warning: chats end without a reply, and column %.40q is not trained on; if it is their reply, use gofsdp init --answer-column %s", replyColumn, text.ShellJoin(replyColumn))
+	if all.replyColumn != "" {
+		delete(unused, all.replyColumn)
+		r.gate(AllowUnusedData)("warning: chats end without a reply, and column %.40q is not trained on; if it is their reply, use gofsdp init --answer-column %s", all.replyColumn, text.ShellJoin(all.replyColumn))
 	}
-	if !c.enforces(AllowLeakedRows) {
-		splits.report(c.log)
+	if !r.enforces(AllowLeakedRows) {
+		all.splits.report(r.log)
 	}
-	unfinished.report(total, c)
-	of := text.Count(total, "row")
-	c.reportCoordinates(coordinates, total)
-	prompts.report(c, total)
-	if inPython != "" {
-		c.log("warning: data.template prints an object or list in Python's notation, such as {'a': None}:\n  - "+columns.Hint+"\n  - or for JSON, use the filter tojson, as in {{ row[%.40q] | tojson }}", inPython)
+	all.unfinished.report(all.rows, r.reporter)
+	of := text.Count(all.rows, "row")
+	r.reportCoordinates(all.coordinates, all.rows)
+	all.prompts.report(r.reporter, all.rows)
+	if all.inPython != "" {
+		r.log("warning: data.template prints an object or list in Python's notation, such as {'a': None}:\n  - "+columns.Hint+"\n  - or for JSON, use the filter tojson, as in {{ row[%.40q] | tojson }}", all.inPython)
 	}
 	if wrong > 0 {
-		c.log("warning: left out %d of %s whose column %q is false, which marks a wrong answer; to keep them:\n  - rename the column\n  - or set data.template", wrong, of, label)
+		r.log("warning: left out %d of %s whose column %q is false, which marks a wrong answer; to keep them:\n  - rename the column\n  - or set data.template", wrong, of, all.label)
 	}
 	parts := slices.Sorted(maps.Keys(ignored))
 	for _, part := range parts[:min(len(parts), maxWarnings)] {
-		log := c.log
+		log := r.log
 		if strings.HasSuffix(part, untaggedImages) || strings.HasSuffix(part, chat.OtherWeights) {
-			log = c.gateIfCommon(AllowUnusedData, ignored[part], total)
+			log = r.gateIfCommon(AllowUnusedData, ignored[part], all.rows)
 		}
-		log("warning: ignored in %d of %s: %s; if it matters%s", ignored[part], of, part, c.remediesForIgnored(part))
+		log("warning: ignored in %d of %s: %s; if it matters%s", ignored[part], of, part, r.remediesForIgnored(part))
 	}
 	maps.DeleteFunc(unused, func(column string, _ bool) bool { return ignored[fmt.Sprintf("column %.40q", column)] > 0 })
 	if names := slices.Sorted(maps.Keys(unused)); len(names) > 0 {
-		c.log("data: unused columns: %.40q", names[:min(len(names), maxWarnings)])
+		r.log("data: unused columns: %.40q", names[:min(len(names), maxWarnings)])
 	}
 	return wrong
 }
 
 // remediesForIgnored ends the warning about a part of the rows that has no effect.
-func (c *corpus) remediesForIgnored(part string) string {
+func (r columnReport) remediesForIgnored(part string) string {
 	remedies := []string{"change or filter the rows"}
 	if strings.HasPrefix(part, "column ") && strings.HasSuffix(part, `"`) { // no reason follows its name
 		remedies = append(remedies, "name it with gofsdp init --prompt-column")
 	}
-	if c.settings.Rows == rowdecode.PreferenceRows && part == `column "system"` {
+	if r.settings.Rows == rowdecode.PreferenceRows && part == `column "system"` {
 		remedies = append(remedies, `set data.template.chat: true, without which plain pairs do not read "system"`)
 	}
 	return text.Remedies(append(remedies, "build the rows with data.template")...)

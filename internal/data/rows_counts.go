@@ -93,6 +93,14 @@ func (n *rowCounts) merge(other rowCounts) {
 	}
 }
 
+// sumCounts sums what the last pass has read of files.
+func sumCounts(files []file) (sum rowCounts) {
+	for i := range files {
+		sum.merge(files[i].counts)
+	}
+	return sum
+}
+
 // emptyAnswers returns the number of rows that data.empty_answers decides about.
 func (n rowCounts) emptyAnswers() (count int) {
 	for _, t := range n.missing[rowdecode.EmptyTrained : rowdecode.NullLeftOut+1] {
@@ -114,8 +122,8 @@ var missingAnswerWarnings = [rowdecode.NumMissingAnswers]string{
 	rowdecode.ErrorCell: text.LeftOutRows + "%s whose answer is an error cell like #N/A, such as %s; to train on them, correct their formulas",
 }
 
-func (n rowCounts) report(c *corpus) {
-	log := c.log
+func (n rowCounts) report(r *reporter) {
+	log := r.log
 	if n.usable == 0 { // the pass has failed, and its error has the reason
 		return
 	}
@@ -131,8 +139,8 @@ func (n rowCounts) report(c *corpus) {
 	for _, t := range n.missing[rowdecode.EmptyLeftOut:] {
 		leftOut.merge(t)
 	}
-	if 2*leftOut.rows > total && c.enforces(AllowMissingAnswers) {
-		c.gate(AllowMissingAnswers)("the answer is missing in %d of %s, such as %s, so most of the data would be left out; "+
+	if 2*leftOut.rows > total && r.enforces(AllowMissingAnswers) {
+		r.gate(AllowMissingAnswers)("the answer is missing in %d of %s, such as %s, so most of the data would be left out; "+
 			"check the answer's column", leftOut.rows, of, leftOut.first)
 	}
 	for kind, t := range n.missing {
@@ -140,11 +148,11 @@ func (n rowCounts) report(c *corpus) {
 			log("warning: "+warning, fmt.Sprintf("%d of %s", t.rows, of), t.first)
 		}
 	}
-	if t := n.noPrompt; t.rows > 0 && !c.enforces(AllowBadPrompts) {
+	if t := n.noPrompt; t.rows > 0 && !r.enforces(AllowBadPrompts) {
 		log("warning: the prompt is blank in %d of %s, such as %s; they are used as they are, so remove them or fill it in", t.rows, of, t.first)
 	}
 	if t := n.rendered; t.rows > 0 {
-		c.gateIfCommon(AllowTemplateMismatch, t.rows, total)("warning: the prompt looks like a rendered chat in %d of %s, such as %s, and the chat template wraps it again:\n"+
+		r.gateIfCommon(AllowTemplateMismatch, t.rows, total)("warning: the prompt looks like a rendered chat in %d of %s, such as %s, and the chat template wraps it again:\n"+
 			"  - give the plain messages instead\n  - or if the prompts are strings, set data.template.chat to false, without data.system", t.rows, of, t.first)
 	}
 	if headers := n.account.LeftOut[rowcount.RepeatedHeader]; headers > 0 {

@@ -2,6 +2,7 @@ package data
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
@@ -23,6 +24,7 @@ type decoder struct {
 	mixesSplits    bool                    // see split.findMixedSplits
 	sawImageColumn bool
 	sawVideoColumn bool
+	stops          atomic.Value // see replyStops
 	idleBatches    []*decodeBatch
 }
 
@@ -71,4 +73,17 @@ func (s Settings) rowOptions() rowdecode.Options {
 // chooseList is rows.Options.ChooseList.
 func (p *pass) chooseList(outline rows.Outline) (string, error) {
 	return p.ChooseList(outline, p.logOnce)
+}
+
+// replyStops returns the token with which the chat template ends a reply, if there is one. It is safe for concurrent use.
+func (x *decoder) replyStops(t *tokenizer.Tokenizer) []int32 {
+	if stops := x.stops.Load(); stops != nil {
+		return stops.([]int32)
+	}
+	var stops []int32
+	if template, err := x.ChatTemplate(); err == nil {
+		stops = template.StopTokens(t)
+	}
+	x.stops.Store(stops)
+	return stops
 }

@@ -57,6 +57,11 @@ func (p *pass) yieldRawRows(ctx context.Context, contents rows.Source, named []s
 	return true
 }
 
+// probe returns a silent pass over one open file, for a look at its rows.
+func (x *decoder) probe(in *rows.File) *pass {
+	return &pass{corpus: emptyCorpus(x, nil), decoder: x, input: in}
+}
+
 // allColumns returns the options that read every column of a file.
 func (p *pass) allColumns() rows.Options {
 	o := rows.Options{Columns: p.Columns, ChooseList: p.chooseList, Select: func(all []string) (use, peek []string) { return nil, all }}

@@ -35,13 +35,16 @@ func (b badRows) String() string {
 	return strings.Join(lines, "\n  - ")
 }
 
-// logSkipped names the bad rows of the last pass.
-func (c *corpus) logSkipped() {
-	var all badRows
-	for _, f := range c.files {
-		all.merge(f.skipped)
+// skippedIn returns the bad rows of files in the last pass.
+func skippedIn(files []file) (all badRows) {
+	for i := range files {
+		all.merge(files[i].skipped)
 	}
-	if all.count > 0 {
-		c.logOnce("", text.SkippedRows+"%s; the first is %v", text.Count(all.count, "bad row"), all)
+	return all
+}
+
+func (b badRows) report(r *reporter) {
+	if b.count > 0 {
+		r.logOnce("", text.SkippedRows+"%s; the first is %v", text.Count(b.count, "bad row"), b)
 	}
 }

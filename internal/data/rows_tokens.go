@@ -123,13 +123,13 @@ func (a *tokenizerAudit) add(t *tokenizer.Tokenizer, row *rowdecode.Tokens) {
 	a.foreign += lost - min(lost, seams, len(row.IDs)/16)
 }
 
-func (a tokenizerAudit) report(path string, c *corpus) {
+func (a tokenizerAudit) report(path string, r *reporter) {
 	if a.endless > 0 && a.stopped == 0 {
-		c.gate(AllowTemplateMismatch)("warning: the labels of %s train no token that ends a reply, so the model will not learn to stop; "+
+		r.gate(AllowTemplateMismatch)("warning: the labels of %s train no token that ends a reply, so the model will not learn to stop; "+
 			"give each reply's end token its own id as the label", path)
 	}
 	if 20*a.foreign > a.tokens {
-		c.gate(AllowOtherTokenizer)("warning: the token ids of %s seem to be another model's: this tokenizer would not give %d%% of them for their text; "+
+		r.gate(AllowOtherTokenizer)("warning: the token ids of %s seem to be another model's: this tokenizer would not give %d%% of them for their text; "+
 			"tokenize with this model's tokenizer", path, 100*a.foreign/a.tokens)
 	}
 }

@@ -26,7 +26,7 @@ type sourceReader struct {
 	scanned   sourceCounts
 }
 
-// sourceCounts is a source's part of a summary.
+// sourceCounts is a source's part of a scan.
 type sourceCounts struct {
 	documents, held  int
 	bytes, heldBytes int64

@@ -123,12 +123,12 @@ func (s *split) choose(ctx context.Context, of digestOf) error {
 	if err := s.divideSources(ctx, of); err != nil || bothSplits() {
 		return err
 	}
-	if f := holdOutTail(c.files, s.threshold*float64(c.stats.TextBytes)); f != nil {
+	if f := holdOutTail(c.files, s.threshold*float64(c.scanned.Stats.TextBytes)); f != nil {
 		s.threshold = 0
 		if err := c.scan(ctx, of); err != nil {
 			return err
 		}
-		s.logTail(c.stats.HeldOutBytes, f)
+		s.logTail(c.scanned.Stats.HeldOutBytes, f)
 		return nil
 	}
 	for _, source := range c.sources {
@@ -142,7 +142,7 @@ func (s *split) choose(ctx context.Context, of digestOf) error {
 		c.log("data: "+text.HoldingOut+" %d of %d rows", s.heldDocs, s.documents)
 		return nil
 	}
-	if s.byPrompt() && c.examples {
+	if s.byPrompt() && c.scanned.Examples {
 		c.log("warning: there is only one distinct prompt, " + text.NoHoldout + "; set data.holdout_by to row")
 	} else {
 		c.log("warning: there is only one distinct row, " + text.NoHoldout)

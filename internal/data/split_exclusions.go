@@ -154,7 +154,7 @@ func (s *split) scanAndExclude(ctx context.Context, of digestOf) error {
 		return err
 	}
 	again := s.findMixedSplits()
-	if len(s.corpus.settings.Validation) > 0 && s.protect(s.corpus.leaks.contents) {
+	if len(s.corpus.settings.Validation) > 0 && s.protect(s.corpus.scanned.leaked) {
 		again = true
 	}
 	if again {

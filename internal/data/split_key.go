@@ -123,7 +123,7 @@ func (s *split) noteUnusedHoldoutBy() {
 	case c.settings.HoldoutBy != HoldoutByPrompt:
 	case len(c.settings.Validation) > 0:
 		c.log("data: data.holdout_by has no effect with data.validation")
-	case !c.examples:
+	case !c.scanned.Examples:
 		c.log("data: data.holdout_by has no effect on plain text, which has no prompts")
 	}
 }

@@ -32,10 +32,10 @@ func FindTrainedRows(ctx context.Context, s Settings, o Options, rows Settings) 
 		docs.task = evaluated
 		err = docs.scan(ctx, digestOf{})
 	}
-	return TrainedRows{docs.leaks.task, docs.leaks.taskRows, docs.leaks.firstTaskRow}, err
+	return TrainedRows{docs.scanned.LeakedTask, docs.scanned.TaskRows, docs.scanned.FirstTaskRow}, err
 }
 
-// findTrainedPrompts sets docs.leaks for Settings.ForPrompts.
+// findTrainedPrompts sets the leaks of docs.scanned for Settings.ForPrompts.
 func findTrainedPrompts(ctx context.Context, docs *corpus, o Options, evaluated taskIndex) error {
 	c, err := newCache(docs.settings.CacheDir, nil)
 	if err != nil {

@@ -40,14 +40,14 @@ func (s Settings) FindVideoColumn(ctx context.Context) (_ string, cause error) {
 
 // probeVideos returns the first column of a file that has a readable video, or else why the first that it names is not.
 // Without only, it skips the rows that have a value in imageColumn, whose video may be no more than the image's origin.
-func (c *corpus) probeVideos(f *file, only, imageColumn string) (_ string, cause error) {
+func (x *decoder) probeVideos(f *file, only, imageColumn string) (_ string, cause error) {
 	in, err := f.contents().Open()
 	if err != nil {
 		return "", nil // reading the file reports it
 	}
 	defer in.Close()
-	p := &pass{corpus: emptyCorpus(c.decoder, nil), decoder: c.decoder, input: in}
-	options, root := p.allColumns(), c.imageRoot(f)
+	p := x.probe(in)
+	options, root := p.allColumns(), x.imageRoot(f)
 	options.IgnoresVectors = true
 	n, failures, guesses := 0, 0, 0
 	var guessed videoColumnError
@@ -68,7 +68,7 @@ func (c *corpus) probeVideos(f *file, only, imageColumn string) (_ string, cause
 			}
 			v := videos[0]
 			if n < thoroughRows && (isNamed || isID || pathName.MatchString(column)) || chat.IsVideo(column) {
-				v = c.locateVideo(root, v)
+				v = x.locateVideo(root, v)
 			}
 			isFolder := v.Frames != nil && videos[0].Frames == nil
 			isFrames := isNamed && slices.ContainsFunc(v.Frames, pixels.HasExtension) && (chat.IsVideo(column) || isNestedList(value))
@@ -129,9 +129,9 @@ const untaggedVideos = "whose videos need <video> tags or data.videos.column"
 
 // unreadVideoColumn returns a column of f with videos that the last pass has left out of some rows, or "".
 // cause is set if none of them can be read.
-func (c *corpus) unreadVideoColumn(f *file) (column string, cause error) {
-	a := c.audits[f.path]
-	if a == nil || a.rows == 0 || !a.readsImages || c.settings.Videos.Column == noVideoColumn {
+func (r columnReport) unreadVideoColumn(f *file) (column string, cause error) {
+	a := r.audits[f.path]
+	if a == nil || a.rows == 0 || !a.readsImages || r.settings.Videos.Column == noVideoColumn {
 		return "", nil
 	}
 	only := ""
@@ -140,7 +140,7 @@ func (c *corpus) unreadVideoColumn(f *file) (column string, cause error) {
 			return "", nil
 		}
 	}
-	column, cause = c.probeVideos(f, only, "")
+	column, cause = r.probeVideos(f, only, "")
 	// An id without a file may be the origin of the row's image, or text that a template prints.
 	if e, ok := errors.AsType[videoColumnError](cause); ok && !a.hasImages && !a.read(e.column) {
 		return e.column, cause
@@ -151,18 +151,18 @@ func (c *corpus) unreadVideoColumn(f *file) (column string, cause error) {
 }
 
 // checkUnreadVideos rejects the first files if their rows were read without their videos. Unlike a gate, it also applies to eval.
-func (c *corpus) checkUnreadVideos() error {
+func (r columnReport) checkUnreadVideos() error {
 	const set = "--set data.videos.column="
-	for i := range c.files[:min(len(c.files), maxProbedRows)] {
-		f := &c.files[i]
-		if err := c.checkSegments(f); err != nil {
+	for i := range r.files[:min(len(r.files), maxProbedRows)] {
+		f := &r.files[i]
+		if err := r.checkSegments(f); err != nil {
 			return err
 		}
-		column, cause := c.unreadVideoColumn(f)
+		column, cause := r.unreadVideoColumn(f)
 		if column == "" {
 			continue
-		} else if c.settings.Allows(AllowUnusedData) {
-			c.logOnce("", "warning: %s is read without the videos in its column %.80q; "+
+		} else if r.settings.Allows(AllowUnusedData) {
+			r.logOnce("", "warning: %s is read without the videos in its column %.80q; "+
 				"to use them, set data.videos.column to %.80[2]q", f.name, column)
 			continue
 		}

@@ -268,12 +268,3 @@ func (p *pass) openVideoFile(f *file, v chat.Video, resolve videoResolver) (*ima
 	}
 	return p.images.openVideoFile(p.ctx, path, v.VideoOptions, p.log)
 }
-
-// checkVideoColumn rejects a data.videos.column that no row of the last pass had, and rows that it read without their videos.
-func (c *corpus) checkVideoColumn() error {
-	seen := c.sawVideoColumn || slices.ContainsFunc(c.sources, func(s *sourceReader) bool { return s.decoder.sawVideoColumn })
-	if name := c.settings.Videos.Column; name != "" && name != noVideoColumn && !seen && !c.split.holdsOutAll() {
-		return fmt.Errorf("data.videos.column: no chat or prompt has the column %.40q; correct or remove the key", name)
-	}
-	return c.checkUnreadVideos()
-}

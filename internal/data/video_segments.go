@@ -84,8 +84,8 @@ func parseTime(time string) (seconds, unit float64) {
 
 // checkSegments rejects a file in which many rows were read with their whole video, although a column marks a part.
 // Like checkUnreadVideos, it also applies to eval.
-func (c *corpus) checkSegments(f *file) error {
-	a := c.audits[f.path]
+func (r columnReport) checkSegments(f *file) error {
+	a := r.audits[f.path]
 	if a == nil || a.segments == 0 {
 		return nil
 	}
@@ -95,8 +95,8 @@ func (c *corpus) checkSegments(f *file) error {
 		`to read the segment, give each video as an object, such as {"video": "a.mp4", "video_start": 1, "video_end": 2}`,
 		"set data.template.prompt to this, with your columns in place of video, start, end and question: " + segmentTemplate,
 	}
-	if c.settings.Allows(AllowUnusedData) || 10*a.segments < a.rows {
-		c.logOnce("", "warning: %s%s", problem, text.Remedies(remedies...))
+	if r.settings.Allows(AllowUnusedData) || 10*a.segments < a.rows {
+		r.logOnce("", "warning: %s%s", problem, text.Remedies(remedies...))
 		return nil
 	}
 	allow := "if the clips are already cut, or the times are labels, add " + AllowUnusedData + " to data.allow"

@@ -46,7 +46,7 @@ func (c cache) trainTokenizer(ctx context.Context, docs *corpus) (*tokenizer.Tok
 		docs.split.reportExclusions()
 		return nil, "", docs.refused()
 	}
-	name := fmt.Sprintf("%x.tokenizer.json", docs.digest)
+	name := fmt.Sprintf("%x.tokenizer.json", docs.scanned.Digest)
 	t, err := c.loadOrTrain(ctx, filepath.Join(c.dir, name), vocabSize, docs)
 	if _, ok := errors.AsType[*tokenizer.TooLittleError](err); ok {
 		err = fmt.Errorf("data.vocab_size: %w", err)
@@ -107,11 +107,7 @@ func TextsWithLog(ctx context.Context, s Settings, log func(format string, args 
 		return nil, err
 	}
 	if s.EmptyAnswers == skipEmptyAnswers {
-		var counts rowCounts
-		for _, f := range c.files {
-			counts.merge(f.counts)
-		}
-		counts.report(c)
+		sumCounts(c.files).report(&c.reporter)
 	}
 	return trainingTexts(ctx, c), nil
 }

@@ -18,53 +18,52 @@ const (
 	minRowsPerClass = 5
 )
 
-// classSplit counts the rows of each short answer, to find the classes that data.holdout takes out of training.
-type classSplit struct {
+// classAudit counts the rows of each short answer, to find the classes that data.holdout takes out of training.
+type classAudit struct {
 	classes map[string]*classRows
 	rows    int
 }
 
 type classRows struct{ all, heldOut int }
 
-func (s *classSplit) add(d *document, held bool) {
-	if d.Kind == rowdecode.PlainText || d.Rejected != nil || d.file.validation || len(s.classes) > maxClasses {
+func (a *classAudit) add(d placed) {
+	if d.excluded || d.Kind == rowdecode.PlainText || d.Rejected != nil || d.file.validation || len(a.classes) > maxClasses {
 		return
 	}
 	answer := d.Answer()
 	if answer == "" || len(answer) > maxClassBytes {
 		return
 	}
-	if s.classes == nil {
-		s.classes = map[string]*classRows{}
-	}
-	class := s.classes[answer]
+	class := a.classes[answer]
 	if class == nil {
 		class = &classRows{}
-		s.classes[strings.Clone(answer)] = class
+		a.classes[strings.Clone(answer)] = class
 	}
-	s.rows++
+	a.rows++
 	class.all++
-	if held {
+	if d.held {
 		class.heldOut++
 	}
 }
 
-// report names the classes of which at least nine tenths are held out.
-func (s classSplit) report(log func(string, ...any)) {
-	const maxNamed = 5
-	if n := len(s.classes); n < 2 || n > maxClasses || s.rows < minRowsPerClass*n {
+// finish names the classes of which at least nine tenths are held out.
+func (a *classAudit) finish(r *scanResult) {
+	if n := len(a.classes); n < 2 || n > maxClasses || a.rows < minRowsPerClass*n {
 		return
 	}
-	var lost []string
-	for _, name := range slices.Sorted(maps.Keys(s.classes)) {
-		class := s.classes[name]
+	for _, name := range slices.Sorted(maps.Keys(a.classes)) {
+		class := a.classes[name]
 		// A rare number is the result of a calculation rather than a class.
 		_, notNumber := strconv.ParseFloat(name, 64)
-		isResult := notNumber == nil && class.all < minRowsPerClass && len(s.classes) > 10
+		isResult := notNumber == nil && class.all < minRowsPerClass && len(a.classes) > 10
 		if 10*class.heldOut >= 9*class.all && !isResult {
-			lost = append(lost, fmt.Sprintf("%q (%d of %s)", name, class.heldOut, text.Count(class.all, "row")))
+			r.lostClasses = append(r.lostClasses, fmt.Sprintf("%q (%d of %s)", name, class.heldOut, text.Count(class.all, "row")))
 		}
 	}
+}
+
+func reportLostClasses(lost []string, log func(string, ...any)) {
+	const maxNamed = 5
 	if len(lost) > maxNamed {
 		lost = append(lost[:maxNamed], fmt.Sprintf("and %d more", len(lost)-maxNamed))
 	}

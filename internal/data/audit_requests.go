@@ -10,14 +10,23 @@ import (
 // Requests describes what a client must send to get the prompts of the training rows.
 func (d *Data) Requests() chat.RequestSummary { return d.found().Requests }
 
-// sampleRequest adds the prompt of a training row's first trained reply to a user.
-func (d *document) sampleRequest(s *chat.RequestSampler) {
+// requestAudit samples the prompts of the training rows.
+type requestAudit struct {
+	decoder *decoder
+	sampler chat.RequestSampler
+}
+
+// add takes the prompt of a row's first trained reply to a user.
+func (a *requestAudit) add(d placed) {
+	if !d.isTrained() {
+		return
+	}
 	if d.Kind == rowdecode.PromptCompletion {
-		s.AddPrompt(d.Prompt)
+		a.sampler.AddPrompt(d.Prompt)
 		return
 	}
 	if d.Kind == rowdecode.PlainText && d.Tokens != nil { // its format is not the chat template's
-		s.AddPrompt(opening(d.Text))
+		a.sampler.AddPrompt(opening(d.Text))
 		return
 	}
 	c, asked := d.Chat, false
@@ -25,7 +34,7 @@ func (d *document) sampleRequest(s *chat.RequestSampler) {
 		asked = asked || m.Role == chat.User
 		if asked && m.Role == chat.Assistant && !m.NoLoss {
 			c.Messages = c.Messages[:i+1]
-			s.AddChat(c)
+			a.sampler.AddChat(c)
 			return
 		}
 	}
@@ -43,26 +52,28 @@ func opening(text string) string {
 	return text
 }
 
-// sampleRequest adds a rendered row of prompts.
-func (p *pendingPrompt) sampleRequest(s *chat.RequestSampler) {
+// addPrompt takes a rendered row of prompts.
+func (a *requestAudit) addPrompt(p *pendingPrompt) {
 	switch {
 	case p.file.validation:
 	case p.Kind == rowdecode.Conversation && !p.rendered && p.Prefill == "":
-		s.AddChat(p.Chat)
+		a.sampler.AddChat(p.Chat)
 	default:
-		s.AddPrompt(p.question.Prompt)
+		a.sampler.AddPrompt(p.question.Prompt)
 	}
 }
 
-// summarizeRequests gives each row the thinking mode in which it is trained.
-func (c *corpus) summarizeRequests(s *chat.RequestSampler, hasChats bool) chat.RequestSummary {
+func (a *requestAudit) finish(r *scanResult) { r.Requests = a.summarize(r.Chats) }
+
+// summarize gives each row the thinking mode in which it is trained.
+func (a *requestAudit) summarize(hasChats bool) chat.RequestSummary {
 	style := chat.Style{Trained: chat.ThinkingMixed, Scored: true} // that of its reply
-	if c.settings.promptsOnly() {
-		style = chat.Style{Trained: chat.Thinking(c.settings.Thinking)}
+	if s := a.decoder.settings; s.promptsOnly() {
+		style = chat.Style{Trained: chat.Thinking(s.Thinking)}
 	}
 	var template *chat.Template
 	if hasChats {
-		template, _ = c.ChatTemplate() // rendering the rows reports the error
+		template, _ = a.decoder.ChatTemplate() // rendering the rows reports the error
 	}
-	return s.Summarize(template, style)
+	return a.sampler.Summarize(template, style)
 }

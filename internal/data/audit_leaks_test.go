@@ -135,7 +135,7 @@ func TestLeakedTextFileInPieces(t *testing.T) {
 	c, err := newCorpus(t.Context(), s, nil, nil)
 	must(t, err)
 	must(t, c.scan(t.Context(), digestOf{}))
-	if c.leaks.heldOut != 1 {
-		t.Errorf("%d leaked documents", c.leaks.heldOut)
+	if c.scanned.LeakedHeldOut != 1 {
+		t.Errorf("%d leaked documents", c.scanned.LeakedHeldOut)
 	}
 }

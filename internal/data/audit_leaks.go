@@ -67,7 +67,7 @@ type turn struct {
 	images uint64 // those in the prompt; zero if it has none
 }
 
-// hashWords computes ahead what a leakCheck needs of a row.
+// hashWords computes ahead what a leakAudit needs of a row.
 func (d *document) hashWords() {
 	if d.Kind == rowdecode.PlainText {
 		d.hashedWords = wordHash{}.with(d.Text).sum
@@ -195,7 +195,7 @@ type taskIndex struct {
 	rows  []taskRow
 	words map[uint64]bool // of all rows' contents
 
-	heldOut bool // the rows are the held-out ones, which a leakCheck collects
+	heldOut bool // the rows are the held-out ones, which a leakAudit collects
 }
 
 type taskRow struct {
@@ -293,8 +293,8 @@ func (d *document) taskContents() []content {
 // the memory for long chats.
 const maxEarlierTurns = 1 << 22
 
-// leakCheck finds the held-out and task rows that are also trained on, during a scan.
-type leakCheck struct {
+// leakAudit finds the held-out and task rows that are also trained on, during a scan.
+type leakAudit struct {
 	task         taskIndex
 	trained      contentSet
 	held         [][]content // in chunks
@@ -302,7 +302,7 @@ type leakCheck struct {
 	images       imageref.Leaks
 }
 
-func (l *leakCheck) add(d placed) {
+func (l *leakAudit) add(d placed) {
 	if d.excluded {
 		return
 	}
@@ -345,7 +345,7 @@ func contentsOfTurns(turns iter.Seq[turn]) (contents []content) {
 }
 
 // addTrained takes the turns of a training example.
-func (l *leakCheck) addTrained(turns iter.Seq[turn]) {
+func (l *leakAudit) addTrained(turns iter.Seq[turn]) {
 	var row content
 	for t := range turns {
 		remembered := row.words == 0 || l.earlierTurns < maxEarlierTurns
@@ -385,57 +385,45 @@ func decodeTurns(encoded string) iter.Seq[turn] {
 	}
 }
 
-// leaks is the result of a leakCheck.
-type leaks struct {
-	heldOut, task     int
-	images, imageRows int // held-out rows with a trained image, and with any
-	taskRows          int // that were looked for
-	firstTaskRow      string
-	contents          []content // of the rows that were found
-}
-
-func (l *leakCheck) finish() (found leaks) {
+func (l *leakAudit) finish(r *scanResult) {
 	l.trained.sort()
-	found.images, found.imageRows = l.images.Count()
-	found.taskRows = len(l.task.rows)
+	r.LeakedImages, r.ImageRows = l.images.Count()
+	r.TaskRows = len(l.task.rows)
 	for _, chunk := range l.held {
 		for _, row := range chunk {
 			if l.trained.has(row) {
-				found.heldOut++
-				found.contents = append(found.contents, row)
+				r.LeakedHeldOut++
+				r.leaked = append(r.leaked, row)
 			}
 		}
 	}
 	for _, row := range l.task.rows {
 		if slices.ContainsFunc(row.contents, l.trained.has) {
-			found.task, found.firstTaskRow = found.task+1, cmp.Or(found.firstTaskRow, row.where)
-			found.contents = append(found.contents, row.contents...)
+			r.LeakedTask, r.FirstTaskRow = r.LeakedTask+1, cmp.Or(r.FirstTaskRow, row.where)
+			r.leaked = append(r.leaked, row.contents...)
 		}
 	}
-	return found
+	r.Stats.LeakedHeldOut, r.Stats.TaskRows, r.Stats.LeakedTask = r.LeakedHeldOut, r.TaskRows, r.LeakedTask
 }
 
-// reportLeaks logs and records what the last scan found.
+// reportLeaks logs what the last leakAudit found.
 func (s *split) reportLeaks() {
-	c := s.corpus
-	c.stats.LeakedHeldOut = c.leaks.heldOut
-	c.stats.TaskRows = c.leaks.taskRows
-	c.stats.LeakedTask = c.leaks.task
+	c, r := s.corpus, &s.corpus.scanned
 	trainedOn := func(n, of int, noun string) string {
 		verb := map[bool]string{true: "is", false: "are"}[n == 1]
 		return fmt.Sprintf("%d of %s %s trained on", n, text.Count(of, noun), verb)
 	}
-	if n := c.leaks.heldOut; n > 0 && len(c.settings.Validation) > 0 {
+	if n := r.LeakedHeldOut; n > 0 && len(c.settings.Validation) > 0 {
 		c.log("warning: %s, "+text.Leaked+"; remove the rows of data.validation from data.path", trainedOn(n, s.heldDocs, "validation row"))
 	} else if n > 0 {
 		c.log("warning: %s as a near-duplicate or as the start of a longer chat, "+text.Leaked+":\n  - remove the repeats\n  - or set data.validation", trainedOn(n, s.heldDocs, "held-out row"))
 	}
-	s.reportImageLeaks()
-	if n := c.leaks.task; n > 0 && c.task.heldOut {
+	s.reportImageLeaks(r.LeakedImages, r.ImageRows)
+	if n := r.LeakedTask; n > 0 && c.task.heldOut {
 		c.log("warning: train.task.held_out: the prompt of %d of %s is trained on (the first is %s), so the accuracy is too high%s",
-			n, text.Count(c.leaks.taskRows, "held-out row"), c.leaks.firstTaskRow, text.Remedies(fixesForLeakedPrompts(c.settings)...))
+			n, text.Count(r.TaskRows, "held-out row"), r.FirstTaskRow, text.Remedies(fixesForLeakedPrompts(c.settings)...))
 	} else if n > 0 {
-		c.log("warning: %s (the first is %s), so the accuracy is too high; remove the rows of train.task.path from data.path", trainedOn(n, c.leaks.taskRows, "task row"), c.leaks.firstTaskRow)
+		c.log("warning: %s (the first is %s), so the accuracy is too high; remove the rows of train.task.path from data.path", trainedOn(n, r.TaskRows, "task row"), r.FirstTaskRow)
 	}
 }
 
@@ -471,4 +459,43 @@ func (c *corpus) withoutTaskFiles(files []file) []file {
 	c.log("data: not training on the task's %s", dataset.List(names))
 	c.Correct("the files of train.task.path are not trained on")
 	return kept
+}
+
+// addImages counts the images of a row for the check of leaks.
+func addImages[T interface{ hash() imageref.Hash }](l *imageref.Leaks, images []T, held bool) {
+	var hashes []imageref.Hash
+	for _, m := range images {
+		hashes = append(hashes, m.hash())
+	}
+	l.Add(hashes, held)
+}
+
+// hash is the same for all segments of a video.
+func (m Image) hash() imageref.Hash {
+	if m.Video != nil {
+		return m.Video.Source
+	}
+	return m.Hash
+}
+
+func (r *promptSet) countImageLeaks(p *Prompts) {
+	var l imageref.Leaks
+	for i, q := range slices.Concat(p.Train, p.HeldOut) {
+		addImages(&l, q.Images, i >= len(p.Train))
+	}
+	r.split.reportImageLeaks(l.Count())
+}
+
+func (s *split) reportImageLeaks(leaked, heldOut int) {
+	c := s.corpus
+	fix := "to keep the rows about one image together, set data.holdout_by to prompt"
+	switch {
+	case leaked == 0:
+		return
+	case len(c.settings.Validation) > 0:
+		fix = "remove the images of data.validation from data.path"
+	case c.settings.HoldoutBy == HoldoutByPrompt || c.settings.hasPairs() || c.settings.promptsOnly():
+		fix = "rows stay together if their first prompts have the same list of images, unless nearly all have it; for a score on new images, set data.validation"
+	}
+	c.log("warning: an image is trained on in %d of %s with images, "+text.Leaked+"; %s", leaked, text.Count(heldOut, "held-out row"), fix)
 }
