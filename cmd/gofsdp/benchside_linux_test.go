@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
@@ -134,14 +135,14 @@ func trainAlone(t *testing.T, dir string, steps int) (scenario.Task, *trained) {
 }
 
 // rowsOf returns the packs of steps as rows of a token more.
-func rowsOf(t *testing.T, set *data.Dataset, batch, steps int) (text []byte) {
+func rowsOf(t *testing.T, set *pack.Dataset, batch, steps int) (text []byte) {
 	t.Helper()
-	s, err := data.NewSampler(set, batch)
+	s, err := pack.NewSampler(set, batch)
 	if err != nil {
 		t.Fatal(err)
 	}
 	n := set.Length()
-	p := data.Pack{IDs: make([]int32, n), Targets: make([]int32, n), Start: make([]int32, n), Pos: make([]int32, n)}
+	p := pack.Pack{IDs: make([]int32, n), Targets: make([]int32, n), Start: make([]int32, n), Pos: make([]int32, n)}
 	for step := range steps {
 		for _, ref := range s.Step(step) {
 			set.Read(ref.Epoch, ref.Pack, p)

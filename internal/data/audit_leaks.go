@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/data/splitmix"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
@@ -153,7 +154,7 @@ func (t turn) splitKey() uint64 { return cmp.Or(t.images, t.question().key(t.sys
 // anySystem stands for a system message of any text.
 const anySystem = 1
 
-func (c content) key(system uint64) uint64 { return mix(c.words + mix(system)) }
+func (c content) key(system uint64) uint64 { return splitmix.Mix(c.words + splitmix.Mix(system)) }
 
 // contentSet takes 8 bytes per entry, or 16 with a system message. It is split into
 // buckets so that it grows and sorts in small pieces.

@@ -118,7 +118,7 @@ func TestLeakedHoldout(t *testing.T) {
 		d, log := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, "")})
 		want := 0
 		for i := range 100 {
-			if d.held.has(i) && !d.held.has(i^1) {
+			if d.held.Has(i) && !d.held.Has(i^1) {
 				want++
 			}
 		}

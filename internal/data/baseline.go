@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // trigram is a model of each byte given the two before it: the yardstick that a
@@ -37,7 +38,7 @@ func (d *Data) TrigramBitsPerByte(ctx context.Context) (float64, error) {
 }
 
 // feed passes the text of set to use. Each document starts after two zero bytes.
-func (t *trigram) feed(ctx context.Context, set *Dataset, use func(text []byte, target bool)) error {
+func (t *trigram) feed(ctx context.Context, set *pack.Dataset, use func(text []byte, target bool)) error {
 	tokens := 0
 	visit := func(text []byte, target bool) {
 		if tokens++; tokens%(1<<16) == 0 {
@@ -45,12 +46,12 @@ func (t *trigram) feed(ctx context.Context, set *Dataset, use func(text []byte, 
 		}
 		use(text, target)
 	}
-	for doc := range set.file.entries(set.ownDocs()) {
+	for doc := range set.Entries() {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		t.pair = 0
-		set.decode(doc, visit)
+		set.Decode(doc, visit)
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -74,9 +75,9 @@ func TestTargetBytesAreThoseThatTheHeldOutTargetsDecodeTo(t *testing.T) {
 	p := newPairs()
 	d := mustPrepare(t, Settings{SequenceLength: 8}, documentsOf(t, 20, someTexts(30)...), p)
 	var targets []byte
-	for _, pack := range read(d.HeldOut, 0) {
-		for _, id := range pack.Targets {
-			if id != Masked && id != pairsEnd {
+	for _, sequence := range read(d.HeldOut, 0) {
+		for _, id := range sequence.Targets {
+			if id != pack.Masked && id != pairsEnd {
 				targets = append(targets, p.TokenBytes(id)...)
 			}
 		}
@@ -88,7 +89,7 @@ func TestTargetBytesAreThoseThatTheHeldOutTargetsDecodeTo(t *testing.T) {
 	for _, text := range someTexts(30)[10:] {
 		texts = append(texts, text...)
 	}
-	if got := d.HeldOut.textBytes(); got != int64(len(texts)) {
+	if got := textBytes(d.HeldOut); got != int64(len(texts)) {
 		t.Errorf("Bytes is %d, the texts have %d", got, len(texts))
 	}
 	if bytes.Contains(targets, []byte("endoftext")) {

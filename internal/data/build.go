@@ -1,17 +1,13 @@
 package data
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
-	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 
@@ -19,6 +15,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
@@ -57,7 +54,7 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 		c.endToken = string(e.TokenBytes(eot))
 	}
 	c.tokenizer, _ = e.(chat.Tokenizer)
-	prefix := binary.LittleEndian.AppendUint32(fmt.Appendf(nil, "gofsdp tokens %d\n%s", textFormat, fingerprint[:]), uint32(eot))
+	prefix := binary.LittleEndian.AppendUint32(fmt.Appendf(nil, "gofsdp tokens %d\n%s", pack.TextFormat, fingerprint[:]), uint32(eot))
 	err := cachedScan{c, prefix}.run(ctx)
 	if err != nil {
 		return nil, err
@@ -94,7 +91,7 @@ func newBuilder(ctx context.Context, c *corpus, e documentEncoder, fingerprint [
 		}
 	}
 	b.key = c.CorrectedKey(sha256.Sum256(fmt.Appendf(nil, "gofsdp tokens %d\n%x %x %v %v%s%s",
-		exampleFormat, c.scanned.Digest, template, c.settings.Loss == lossOnAll, c.settings.BadRows == skipBadRows, c.sourceSalt(), c.images.salt())))
+		pack.ExampleFormat, c.scanned.Digest, template, c.settings.Loss == lossOnAll, c.settings.BadRows == skipBadRows, c.sourceSalt(), c.images.salt())))
 	if c.scanned.Chats && c.settings.ChatRendering != wholeChats {
 		b.replyKey = sha256.Sum256(fmt.Appendf(nil, "gofsdp replies 1\n%x %x", b.key, c.scanned.Variables))
 	}
@@ -129,57 +126,23 @@ func (b *builder) templateDigest(rows rowdecode.Template) string {
 
 // write streams the token file to f, which it neither syncs nor closes.
 func (b *builder) write(ctx context.Context, f *os.File) error {
-	// The index follows the tokens, so it waits in an unlinked file.
-	spill, err := os.CreateTemp(filepath.Dir(f.Name()), ".index-*")
-	if err != nil {
-		return err
+	h := pack.Header{
+		Examples: b.corpus.scanned.Examples, Pairs: b.corpus.settings.Rows == rowdecode.PreferenceRows,
+		Width: uint32(b.width), Key: b.key, EndOfText: uint32(b.endOfText), MaxID: uint32(b.endOfText),
 	}
-	defer spill.Close()
-	if err := os.Remove(spill.Name()); err != nil {
-		return err
-	}
-	if _, err := f.Seek(headerSize, io.SeekStart); err != nil {
-		return err
-	}
-	tokensSum, indexSum := crc32.New(castagnoli), crc32.New(castagnoli)
-	tokens, index := io.MultiWriter(f, tokensSum), bufio.NewWriterSize(io.MultiWriter(spill, indexSum), 64<<10)
-	h := header{examples: b.corpus.scanned.Examples, pairs: b.corpus.settings.Rows == rowdecode.PreferenceRows, width: uint32(b.width), key: b.key, endOfText: uint32(b.endOfText), maxID: uint32(b.endOfText)}
 	meter := newMeter(ctx, "tokenized", b.corpus.scanned.Stats.TextBytes, b.corpus.log)
-	var doc entry // sum of the current document's pieces
 	var rejected badRows
-	err = b.encodeAll(ctx, func(x *batch) error {
-		for i, e := range x.entries {
-			if doc = (entry{doc.tokens + e.tokens, doc.bytes + e.bytes, cmp.Or(doc.first, e.first), e.branch, e.forks}); x.docs[i].more {
-				continue
-			}
-			if _, err := index.Write(doc.append(index.AvailableBuffer())); err != nil {
-				return err
-			}
-			h.forked = h.forked || doc.forks > 0
-			h.documents, h.tokens, doc = h.documents+1, h.tokens+uint64(doc.words()), entry{}
-		}
-		h.maxID = max(h.maxID, uint32(x.maxID))
-		rejected.merge(x.rejected)
-		meter.add(x.size)
-		_, err := tokens.Write(x.ids)
-		return err
+	err := pack.Write(f, &h, func(add func(*pack.Batch) error) error {
+		return b.encodeAll(ctx, func(x *batch) error {
+			rejected.merge(x.rejected)
+			meter.add(x.size)
+			return add(&x.Batch)
+		})
 	})
-	if err != nil {
-		return err
-	}
 	if rejected.count > 0 {
 		b.notes.Rejected, b.notes.RejectedIn = rejected.String(), b.corpus.placesDigest()
 	}
-	_, err = tokens.Write(make([]byte, h.indexAt()-headerSize-int64(h.tokens)*int64(b.width)))
-	if err := cmp.Or(err, index.Flush()); err != nil {
-		return err
-	}
-	if _, err := io.Copy(f, io.NewSectionReader(spill, 0, int64(h.documents)*indexEntry)); err != nil {
-		return err
-	}
-	h.tokensSum, h.indexSum = tokensSum.Sum32(), indexSum.Sum32()
-	b.notes.TokensSum = h.tokensSum
-	_, err = f.WriteAt(h.append(nil), 0)
+	b.notes.TokensSum = h.TokensSum
 	return err
 }
 
@@ -189,18 +152,16 @@ type batch struct {
 	size int64      // bytes of text
 	done chan error // receives the result of encodeBatch
 
-	ids      []byte  // as in the token file
-	entries  []entry // one per element of docs
-	maxID    int32
-	rejected badRows
-	failures map[int]error // of rows that data.bad_rows could skip, by index in docs
-	endings  endings
-	omitted  omittedParts
-	scratch  []int32
-	replies  []chat.Span // token ranges in the current document
-	forks    []fork      // of the current document
-	tree     treeBuilder
-	text     prefixEncoder
+	pack.Batch // with one entry per element of docs
+	rejected   badRows
+	failures   map[int]error // of rows that data.bad_rows could skip, by index in docs
+	endings    endings
+	omitted    omittedParts
+	scratch    []int32
+	replies    []chat.Span // token ranges in the current document
+	forks      []pack.Fork // of the current document
+	tree       treeBuilder
+	text       prefixEncoder
 }
 
 const (

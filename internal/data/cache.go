@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/usercache"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // cache is a directory of token files and trained tokenizers, each named by a
@@ -40,7 +41,7 @@ func newCache(dir string, log func(string, ...any)) (cache, error) {
 
 // tokens is openOrBuild under the right key. Chats that are trained per reply keep the key of
 // their whole renderings unless one of them differs, which only tokenizing reveals.
-func (c cache) tokens(ctx context.Context, b *builder) (t *tokenFile, found bool, err error) {
+func (c cache) tokens(ctx context.Context, b *builder) (t *pack.File, found bool, err error) {
 	if _, err := os.Stat(c.tokensPath(b.replyKey)); err != nil {
 		if t, found, err = c.openOrBuild(ctx, b); !errors.Is(err, errRepliesDiffer) {
 			return t, found, err
@@ -53,7 +54,7 @@ func (c cache) tokens(ctx context.Context, b *builder) (t *tokenFile, found bool
 // openOrBuild opens the token file of b's documents, or makes it. found tells that it
 // was there. A damaged file is made anew. Of several processes that want the
 // same file one makes it while the others wait.
-func (c cache) openOrBuild(ctx context.Context, b *builder) (t *tokenFile, found bool, err error) {
+func (c cache) openOrBuild(ctx context.Context, b *builder) (t *pack.File, found bool, err error) {
 	key := b.key
 	path := c.tokensPath(key)
 	if t, err = c.open(ctx, b, c.log); t != nil || err != nil {
@@ -87,12 +88,12 @@ func (c cache) tokensPath(key [32]byte) string {
 }
 
 // open returns nothing where the file has to be made.
-func (c cache) open(ctx context.Context, b *builder, log func(string, ...any)) (*tokenFile, error) {
+func (c cache) open(ctx context.Context, b *builder, log func(string, ...any)) (*pack.File, error) {
 	t, err := openTokenFile(ctx, c.tokensPath(b.key), b.key)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, nil
-	case errors.Is(err, errDamaged):
+	case errors.Is(err, pack.ErrDamaged):
 		log("%v; rebuilding it", err)
 		return nil, nil
 	case err != nil:
@@ -101,7 +102,7 @@ func (c cache) open(ctx context.Context, b *builder, log func(string, ...any)) (
 	if c.loadNotes(b, t) {
 		return t, nil
 	}
-	return nil, t.close()
+	return nil, t.Close()
 }
 
 // create writes the file at path atomically.

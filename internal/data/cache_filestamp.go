@@ -1,11 +1,15 @@
 package data
 
 import (
+	"context"
 	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // fileStamp identifies a version of a file without reading it. Any write moves the change time, which programs
@@ -39,3 +43,22 @@ func (s fileStamp) untilReliable() time.Duration {
 	}
 	return min(time.Until(time.Unix(0, s.changed).Add(resolution)), resolution)
 }
+
+// openTokenFile is pack.Open, without the tokens' checksum if this process has verified the same version of the file.
+func openTokenFile(ctx context.Context, path string, key [32]byte) (*pack.File, error) {
+	stamp, err := stampOf(path)
+	if err != nil {
+		return nil, err
+	}
+	reliable := stamp.untilReliable() <= 0
+	last, _ := verifiedFiles.Load(path)
+	t, err := pack.Open(ctx, path, key, last == stamp)
+	if err == nil && reliable {
+		verifiedFiles.Store(path, stamp)
+	}
+	return t, err
+}
+
+// verifiedFiles maps the paths of the token files that this process has verified to their stamps.
+// A run opens its data several times, and the tokens may exceed the page cache.
+var verifiedFiles sync.Map

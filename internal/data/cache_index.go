@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // index locates prepared data in the cache.
@@ -47,7 +48,7 @@ func (d *Data) Index() []byte {
 	if err != nil || atomicfile.EnsureContent(c.splitPath(d.Fingerprint), *d.held, 0o644) != nil {
 		return nil
 	}
-	x := index{Key: d.file.key, Trained: d.trained, Fingerprint: d.Fingerprint, Stats: d.Stats, Findings: d.findings, Images: images}
+	x := index{Key: d.File.Key, Trained: d.trained, Fingerprint: d.Fingerprint, Stats: d.Stats, Findings: d.findings, Images: images}
 	text, _ := json.Marshal(x) // cannot fail
 	return text
 }
@@ -89,13 +90,13 @@ func (c cache) openIndex(ctx context.Context, s Settings, o Options) (*Data, err
 	if x.Findings.replay, err = pool.choose(s, orDiscard(nil)); err != nil {
 		return nil, err
 	}
-	file, err := mapTokenFile(ctx, c.tokensPath(x.Key), x.Key, true)
+	file, err := pack.Open(ctx, c.tokensPath(x.Key), x.Key, true)
 	if err != nil {
 		return nil, err
 	}
 	d := &Data{
-		Tokenizer: t, Images: images, MaxID: int32(file.maxID), Stats: x.Stats,
-		file: file, cacheDir: c.dir, trained: x.Trained, findings: x.Findings,
+		Tokenizer: t, Images: images, MaxID: int32(file.MaxID), Stats: x.Stats,
+		File: file, cacheDir: c.dir, trained: x.Trained, findings: x.Findings,
 	}
 	d.Stats.Cached = true
 	d.keepUsedImages()
@@ -114,18 +115,16 @@ func (d *Data) Repack(ctx context.Context, sequenceLength int) (*Data, error) {
 	if d.cacheDir == "" {
 		return nil, errors.New("data.path: random tokens cannot be repacked")
 	}
-	file, err := mapTokenFile(ctx, cache{dir: d.cacheDir}.tokensPath(d.file.key), d.file.key, true)
+	file, err := pack.Open(ctx, cache{dir: d.cacheDir}.tokensPath(d.File.Key), d.File.Key, true)
 	if err != nil {
 		return nil, fmt.Errorf("data.cache_dir: cannot open the prepared data: %w; do not clear the cache while a run starts", err)
 	}
 	other, s := *d, *d.settings
 	s.SequenceLength = sequenceLength
-	other.file, other.findings = file, new(*d.found())
-	omitted, err := other.divide(s, d.Tokenizer, *d.held)
-	if err != nil {
+	other.File, other.findings = file, new(*d.found())
+	if _, err := other.divide(s, d.Tokenizer, *d.held); err != nil {
 		return nil, errors.Join(err, other.Close())
 	}
-	other.Stats.Truncated, other.Stats.Dropped = omitted.truncated, omitted.tooLong+omitted.noTargets
-	other.findings.Sources = other.measureSources(s.Sources)
+	other.findings.Sources = other.MeasureSources()
 	return &other, nil
 }

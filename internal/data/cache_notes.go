@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // notes are what tokenizing reveals besides the tokens. They are cached
@@ -95,11 +96,11 @@ func (c cache) saveNotes(b *builder) {
 }
 
 // loadNotes sets b.notes for a cached token file, and reports whether the cache has them.
-func (c cache) loadNotes(b *builder, t *tokenFile) bool {
+func (c cache) loadNotes(b *builder, t *pack.File) bool {
 	b.notes = notes{}
 	encoded, err := os.ReadFile(c.notesPath(b.key))
 	return err == nil && json.Unmarshal(encoded, &b.notes) == nil && b.corpus.images.canReuse(b.notes.SkippedImages) &&
-		b.notes.Format == notesFormat && b.notes.TokensSum == t.tokensSum && b.notes.ReplyKey == b.replyKey &&
+		b.notes.Format == notesFormat && b.notes.TokensSum == t.TokensSum && b.notes.ReplyKey == b.replyKey &&
 		(b.notes.Rejected == "" || b.notes.RejectedIn == b.corpus.placesDigest())
 }
 

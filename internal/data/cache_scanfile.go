@@ -26,6 +26,11 @@ import (
 //	trailer  the offset of the result (8 bytes), and the crc32c of both streams (4), little-endian
 const scanTrailerSize = 12
 
+// checkedBytes is the part of a scan file that is checked between two reports of progress.
+const checkedBytes = 16 << 20
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
 var errDamagedScan = errors.New("damaged scan file")
 
 // heldOutRow is the part of a document from which QuestionReader makes its questions.
@@ -108,9 +113,9 @@ func openScanFile(ctx context.Context, path string) (_ *scanReader, err error) {
 		return nil, err
 	}
 	sum := crc32.New(castagnoli)
-	for at := int64(0); at < end; at += residentBytes {
+	for at := int64(0); at < end; at += checkedBytes {
 		progress.Tick(ctx)
-		if _, err := io.Copy(sum, io.NewSectionReader(f, at, min(residentBytes, end-at))); err != nil {
+		if _, err := io.Copy(sum, io.NewSectionReader(f, at, min(checkedBytes, end-at))); err != nil {
 			return nil, err
 		}
 	}

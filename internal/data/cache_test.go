@@ -46,7 +46,7 @@ func TestTokenFileWithoutCurrentNotesIsRebuilt(t *testing.T) {
 	docs := documentsOf(t, 5, someTexts(30)...)
 	s := Settings{SequenceLength: 8, CacheDir: t.TempDir()}
 	first := mustPrepare(t, s, docs, newPairs())
-	must(t, os.Remove(cache{dir: s.CacheDir}.notesPath(first.file.key)))
+	must(t, os.Remove(cache{dir: s.CacheDir}.notesPath(first.File.Key)))
 	if second := mustPrepare(t, s, docs, newPairs()); second.Stats.Cached || second.Fingerprint != first.Fingerprint {
 		t.Errorf("cached: %t; the fingerprint is %s, want %s", second.Stats.Cached, second.Fingerprint, first.Fingerprint)
 	}
@@ -209,7 +209,7 @@ func TestWhatAKilledRunLeftIsRemoved(t *testing.T) {
 	}
 	f, _, err := c.tokens(t.Context(), b)
 	must(t, err)
-	defer f.close()
+	defer f.Close()
 	if got, want := cacheFiles(t, dir), []string{name, "other.tokens.partial-1"}; !slices.Equal(got, want) {
 		t.Errorf("the cache holds %q, want %q", got, want)
 	}

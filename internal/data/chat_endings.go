@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // endings collects the special tokens that end trained replies.
@@ -31,9 +33,9 @@ func (e endings) stopTokens() []int32 {
 func (b *builder) addEnding(e *endings, reply []int32, isChat bool) {
 	whole := reply
 	reply = b.trimEnd(whole)
-	endedByTemplate := isChat && slices.ContainsFunc(whole[len(reply):], func(id int32) bool { return id&^noLoss == b.endOfText })
+	endedByTemplate := isChat && slices.ContainsFunc(whole[len(reply):], func(id int32) bool { return id&^pack.NoLoss == b.endOfText })
 	for i, id := range reply {
-		switch id &^= noLoss; {
+		switch id &^= pack.NoLoss; {
 		case !b.special[id]:
 		case i < len(reply)-1:
 			e.inner = insertSorted(e.inner, id)
@@ -46,7 +48,7 @@ func (b *builder) addEnding(e *endings, reply []int32, isChat bool) {
 // trimEnd removes trailing whitespace and end-of-text tokens.
 func (b *builder) trimEnd(ids []int32) []int32 {
 	for len(ids) > 0 {
-		if id := ids[len(ids)-1] &^ noLoss; id != b.endOfText && len(bytes.TrimSpace(b.encoder.TokenBytes(id))) > 0 {
+		if id := ids[len(ids)-1] &^ pack.NoLoss; id != b.endOfText && len(bytes.TrimSpace(b.encoder.TokenBytes(id))) > 0 {
 			break
 		}
 		ids = ids[:len(ids)-1]
@@ -56,13 +58,13 @@ func (b *builder) trimEnd(ids []int32) []int32 {
 
 // textStopTokens returns the special tokens that end at least a tenth of a
 // sample of plain-text documents, as they do in chats that are already rendered.
-func (b *builder) textStopTokens(t *tokenFile) (stop []int32) {
+func (b *builder) textStopTokens(t *pack.File) (stop []int32) {
 	const maxSample, tailTokens = 256, 8
-	sample, counts := min(int64(t.documents), maxSample), map[int32]int64{}
+	sample, counts := min(int64(t.Documents), maxSample), map[int32]int64{}
 	for i := range sample {
-		doc := int32(i * int64(t.documents) / sample)
-		tail := make([]int32, min(t.length(doc), tailTokens))
-		t.copy(tail, doc, t.length(doc)-int64(len(tail)))
+		doc := int32(i * int64(t.Documents) / sample)
+		tail := make([]int32, min(t.Length(doc), tailTokens))
+		t.Copy(tail, doc, t.Length(doc)-int64(len(tail)))
 		if tail = b.trimEnd(tail); len(tail) > 1 && b.special[tail[len(tail)-1]] {
 			id := tail[len(tail)-1]
 			if counts[id]++; 10*counts[id] >= sample {
@@ -70,7 +72,7 @@ func (b *builder) textStopTokens(t *tokenFile) (stop []int32) {
 			}
 		}
 	}
-	t.release()
+	t.Release()
 	return stop
 }
 
@@ -100,8 +102,8 @@ func (b *builder) closesMarkup(id int32) bool {
 }
 
 // stopTokens returns the sorted ids that end the trained replies.
-func (b *builder) stopTokens(t *tokenFile) []int32 {
-	if !t.examples {
+func (b *builder) stopTokens(t *pack.File) []int32 {
+	if !t.Examples {
 		return slices.DeleteFunc(b.textStopTokens(t), b.closesMarkup)
 	}
 	stop := slices.DeleteFunc(slices.Clone(b.notes.StopTokens), b.closesMarkup)

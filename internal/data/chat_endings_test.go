@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
@@ -55,15 +56,15 @@ func openAllowed(t testing.TB, s Settings, o Options) (*Data, string) {
 // markedText decodes all documents, with [brackets] around what is trained on.
 func markedText(d *Data) string {
 	var b strings.Builder
-	for doc := range int32(d.file.documents) {
+	for doc := range int32(d.File.Documents) {
 		trained := false
-		for i := range d.file.length(doc) {
-			id := d.file.token(doc, i)
-			if trained != (id&noLoss == 0) {
+		for i := range d.File.Length(doc) {
+			id := d.File.Token(doc, i)
+			if trained != (id&pack.NoLoss == 0) {
 				b.WriteString(map[bool]string{false: "[", true: "]"}[trained])
 				trained = !trained
 			}
-			b.Write(d.Tokenizer.TokenBytes(id &^ noLoss))
+			b.Write(d.Tokenizer.TokenBytes(id &^ pack.NoLoss))
 		}
 		if trained {
 			b.WriteString("]")
@@ -107,7 +108,7 @@ func TestStopTokens(t *testing.T) {
 				s.Loss, s.Template = loss, c.columns
 				fresh, log := openLogged(t, s, o)
 				cached, _ := openLogged(t, s, o)
-				must(t, os.RemoveAll(cache{dir: s.CacheDir}.notesPath(fresh.file.key)))
+				must(t, os.RemoveAll(cache{dir: s.CacheDir}.notesPath(fresh.File.Key)))
 				withoutNotes, _ := openLogged(t, s, o)
 				o.Index = fresh.Index()
 				indexed, _ := openLogged(t, s, o)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // encodeGeneratedChat tokenizes a rendered prompt and its reply, which ends with the template's stop token.
@@ -13,7 +14,7 @@ func (b *builder) encodeGeneratedChat(x *batch, d *document) []int32 {
 	ids := b.encoder.Encode(x.scratch[:0], d.Prompt)
 	if b.settingsOf(d).Loss != lossOnAll {
 		for i := range ids {
-			ids[i] |= noLoss
+			ids[i] |= pack.NoLoss
 		}
 	}
 	prompt := len(ids)

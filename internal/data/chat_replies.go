@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // errRepliesDiffer ends the attempt to store chats, trained per reply, under the key of their
@@ -121,14 +122,10 @@ func firstWordEnd(text string, from int) int {
 	return len(text)
 }
 
-// maxForkNesting is the most states that a recurrent model saves for one chat. Turns need one. A
-// second is for tool calls of which only some have reasoning.
-const maxForkNesting = 2
-
-// treeBuilder joins the replies of a chat into a tree; see chat_forks.go.
+// treeBuilder joins the replies of a chat into a tree; see pack/forks.go.
 type treeBuilder struct {
 	ids   []int32 // flagged with noLoss
-	forks []fork
+	forks []pack.Fork
 	path  []int32    // from the root to the last token, without flags
 	open  []openFork // on path, by depth
 }
@@ -165,10 +162,10 @@ func (t *treeBuilder) fork(depth int) int {
 		nesting = max(nesting, inner.nesting+min(inner.depth-depth, 1))
 	}
 	t.open = append(t.open, openFork{depth, nesting})
-	if nesting > maxForkNesting {
+	if nesting > pack.MaxForkNesting {
 		depth, t.open = 0, t.open[:0]
 	}
-	t.forks = append(t.forks, fork{int64(len(t.ids)), int64(depth)})
+	t.forks = append(t.forks, pack.Fork{At: int64(len(t.ids)), Depth: int64(depth)})
 	return depth
 }
 
@@ -183,6 +180,6 @@ func (t *treeBuilder) extendTo(path []int32) bool {
 
 func (t *treeBuilder) appendMasked(ids []int32) {
 	for _, id := range ids {
-		t.ids = append(t.ids, id|noLoss)
+		t.ids = append(t.ids, id|pack.NoLoss)
 	}
 }

@@ -14,7 +14,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/data/splitmix"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -67,9 +69,9 @@ var shortMarkers = strings.NewReplacer("<|im_start|>user\n", "U:", "<|im_start|>
 
 // packedReplies passes each run of targets in the positions [from, to) to show, with what its
 // first position attends to.
-func packedReplies(t *testing.T, d *Data, p Pack, from, to int, show func(*Data, []int32, string) string) (all []string) {
+func packedReplies(t *testing.T, d *Data, p pack.Pack, from, to int, show func(*Data, []int32, string) string) (all []string) {
 	for q := from; q < to; q++ {
-		if p.Targets[q] == Masked {
+		if p.Targets[q] == pack.Masked {
 			continue
 		}
 		var prompt []int32
@@ -82,7 +84,7 @@ func packedReplies(t *testing.T, d *Data, p Pack, from, to int, show func(*Data,
 			}
 		}
 		start := q
-		for q+1 < to && p.Targets[q+1] != Masked && p.Pos[q+1] == p.Pos[q]+1 && p.IDs[q+1] == p.Targets[q] {
+		for q+1 < to && p.Targets[q+1] != pack.Masked && p.Pos[q+1] == p.Pos[q]+1 && p.IDs[q+1] == p.Targets[q] {
 			q++
 		}
 		all = append(all, show(d, prompt, string(d.Tokenizer.Decode(nil, p.Targets[start:q+1]))))
@@ -208,7 +210,7 @@ func TestChatTreesEqualOneRowPerReply(t *testing.T) {
 				d = mustOpen(t, s, Options{Tokenizer: o.Tokenizer, Index: d.Index()})
 				got, states := trainedReplies(t, d, showReply)
 				if !slices.Equal(got, want) || d.Train.Documents() != len(chats) || d.Train.TargetBytes() != rows.Train.TargetBytes() ||
-					!s.SharePrefixes && states > maxForkNesting || strings.Contains(log, "warning") {
+					!s.SharePrefixes && states > pack.MaxForkNesting || strings.Contains(log, "warning") {
 					t.Fatalf("%s, %+v: %d examples, %d states, log %s\n%s", kind, s, d.Train.Documents(), states, log, cmp.Diff(want, got))
 				}
 				samples := 0
@@ -251,9 +253,9 @@ func TestLengthOfChatWithLongReasoning(t *testing.T) {
 func TestDeeplyNestedForkStartsAtTheRoot(t *testing.T) {
 	var tree treeBuilder
 	for n := 6; n > 2; n-- { // each reply has a shorter prompt
-		tree.add(append(identity(n), 99), n)
+		tree.add(append(splitmix.Identity(n), 99), n)
 	}
-	if want := []fork{{7, 4}, {9, 3}, {11, 0}}; !slices.Equal(tree.forks, want) {
+	if want := []pack.Fork{{At: 7, Depth: 4}, {At: 9, Depth: 3}, {At: 11}}; !slices.Equal(tree.forks, want) {
 		t.Errorf("got %v, want %v", tree.forks, want)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/jinja"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
+	"github.com/gofsdp/gofsdp/internal/data/splitmix"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
@@ -196,7 +197,7 @@ func (c *corpus) each(ctx context.Context, visit func(*document) error) error {
 }
 
 func (p *pass) emit(d *document) error {
-	p.checksum, d.number = mix(p.checksum+d.splitKey), p.number
+	p.checksum, d.number = splitmix.Mix(p.checksum+d.splitKey), p.number
 	p.observe(d)
 	p.aborted = p.visit(d)
 	return p.aborted

@@ -16,6 +16,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
@@ -197,4 +198,34 @@ func wantError(t *testing.T, err error, parts ...string) {
 			t.Errorf("the error lacks %q:\n%v", p, err)
 		}
 	}
+}
+
+// read reads all packs of an epoch.
+func read(d *pack.Dataset, epoch int) []pack.Pack {
+	packs := make([]pack.Pack, d.Packs())
+	for i := range packs {
+		packs[i] = pack.NewPack(d.Length())
+		d.Read(epoch, i, packs[i])
+	}
+	return packs
+}
+
+func valid(p pack.Pack) int {
+	return len(slices.DeleteFunc(slices.Clone(p.Targets), func(id int32) bool { return id == pack.Masked }))
+}
+
+// docsOf returns the numbers of a dataset's documents.
+func docsOf(d *pack.Dataset) (docs []int32) {
+	for doc := range d.Entries() {
+		docs = append(docs, doc)
+	}
+	return docs
+}
+
+// textBytes is the number of bytes that all tokens decode to, before truncation.
+func textBytes(d *pack.Dataset) (n int64) {
+	for _, e := range d.Entries() {
+		n += e.Bytes
+	}
+	return n
 }

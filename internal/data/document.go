@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"unicode"
 
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 )
@@ -99,9 +100,9 @@ func (d *document) hashRow(b []byte) []byte {
 		add("tokens")
 		for i, id := range t.IDs {
 			if !t.Trained[i] {
-				id |= noLoss
+				id |= pack.NoLoss
 			}
-			b = appendID(b, id, 4)
+			b = pack.AppendID(b, id, 4)
 		}
 	}
 	if d.Rejected != nil {

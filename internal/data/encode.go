@@ -1,7 +1,6 @@
 package data
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,33 +8,20 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
-// Encoder is what this package needs of a tokenizer. It must be safe for
-// concurrent use.
-type Encoder interface {
-	// Encode appends the token ids of text to dst.
-	Encode(dst []int32, text string) []int32
-	// TokenBytes returns the bytes that id decodes to.
-	TokenBytes(id int32) []byte
-	// VocabSize is one more than the greatest id.
-	VocabSize() int
-	// EndOfText is the id that ends a document, if there is one.
-	EndOfText() (int32, bool)
-}
-
-// documentEncoder also knows the model's BOS token and special tokens.
+// documentEncoder also knows the model's BOS and end-of-text tokens.
 type documentEncoder interface {
-	Encoder
+	pack.Encoder
 	EncodeDocument(dst []int32, text string) []int32
-	Special(id int32) bool
+	EndOfText() (int32, bool)
 }
 
 // encodeBatch tokenizes a batch's documents into its ids and entries.
 func (b *builder) encodeBatch(x *batch) error {
-	x.ids = x.ids[:0]
-	x.entries = x.entries[:0]
+	x.IDs, x.Entries, x.More = x.IDs[:0], x.Entries[:0], x.More[:0]
 	x.rejected = badRows{}
 	x.failures = map[int]error{}
 	x.omitted = omittedParts{}
@@ -67,41 +53,41 @@ func (b *builder) encodeBatch(x *batch) error {
 			x.rejected.add(d.Row.Bad(err))
 			x.replies, x.forks = x.replies[:0], nil
 		}
-		e := entry{tokens: int64(len(ids)), forks: int64(len(x.forks))}
+		e := pack.Entry{Tokens: int64(len(ids)), Forks: int64(len(x.forks))}
 		for _, flagged := range ids {
-			id := flagged &^ noLoss
-			x.ids = appendID(x.ids, flagged, b.width)
+			id := flagged &^ pack.NoLoss
+			x.IDs = pack.AppendID(x.IDs, flagged, b.width)
 			if len(images) > 0 && imageid.Is(id, b.corpus.images.settings.Vocab) {
 				continue
 			}
 			if int(id) >= len(b.lengths) {
 				return fmt.Errorf("data.tokenizer: it gives id %d for %s, outside its vocabulary of %d", id, d.file.name, len(b.lengths))
 			}
-			e.bytes += int64(b.lengths[id])
-			x.maxID = max(x.maxID, id)
+			e.Bytes += int64(b.lengths[id])
+			x.MaxID = max(x.MaxID, id)
 		}
 		for _, f := range x.forks {
-			x.ids = appendID(appendID(x.ids, int32(f.at), b.width), int32(f.depth), b.width)
+			x.IDs = pack.AppendID(pack.AppendID(x.IDs, int32(f.At), b.width), int32(f.Depth), b.width)
 		}
 		for _, reply := range x.replies {
 			b.addEnding(&x.endings, ids[reply.Start:reply.End], d.Kind == rowdecode.Conversation || d.GeneratedChat)
 		}
 		if d.Rejected != nil {
-			e.first, e.branch = int64(first), int64(branch)
+			e.First, e.Branch = int64(first), int64(branch)
 		} else if d.isExample() {
-			e.first = int64(1 + slices.IndexFunc(ids[1:], func(id int32) bool { return id&noLoss == 0 }))
+			e.First = int64(1 + slices.IndexFunc(ids[1:], func(id int32) bool { return id&pack.NoLoss == 0 }))
 		} else if b.corpus.scanned.Examples {
-			e.branch = plainMark
+			e.Branch = pack.PlainMark
 			if len(ids) > 1 || d.continued {
-				e.first = 1
+				e.First = 1
 			}
 		} else if len(ids) > 0 {
 			if !d.more {
-				e.bytes -= int64(b.lengths[b.endOfText])
+				e.Bytes -= int64(b.lengths[b.endOfText])
 			}
-			e.first = min(e.bytes, int64(b.lengths[ids[0]]))
+			e.First = min(e.Bytes, int64(b.lengths[ids[0]]))
 		}
-		x.entries, x.scratch = append(x.entries, e), ids
+		x.Entries, x.More, x.scratch = append(x.Entries, e), append(x.More, d.more), ids
 	}
 	return nil
 }
@@ -141,7 +127,7 @@ func (b *builder) encode(x *batch, d *document) ([]int32, error) {
 		prompt := len(ids)
 		if b.settingsOf(d).Loss != lossOnAll {
 			for i := range ids {
-				ids[i] |= noLoss
+				ids[i] |= pack.NoLoss
 			}
 		}
 		ids = b.encoder.Encode(ids, text)
@@ -208,7 +194,7 @@ func (b *builder) encodeWhole(x *batch, text string, spans []chat.Span, all bool
 			}
 			x.replies[len(x.replies)-1].End = i + 1
 		} else if !all {
-			ids[i] |= noLoss
+			ids[i] |= pack.NoLoss
 		}
 		start = end
 	}
@@ -241,17 +227,10 @@ func (b *builder) normalizeSpans(text string, spans []chat.Span) {
 	}
 }
 
-func appendID(b []byte, id int32, width int) []byte {
-	if width == 2 {
-		return binary.LittleEndian.AppendUint16(b, uint16(id))
-	}
-	return binary.LittleEndian.AppendUint32(b, uint32(id))
-}
-
-// encodePair returns a pair's tokens and its entry's first and branch; see pairs.go. A pair
+// encodePair returns a pair's tokens and its entry's first and branch; see pack/pairs.go. A pair
 // with an empty answer or identical ones has no targets.
 func (b *builder) encodePair(x *batch, d *document) (ids []int32, first, branch int, err error) {
-	dropped := []int32{b.endOfText | noLoss, b.endOfText | noLoss}
+	dropped := []int32{b.endOfText | pack.NoLoss, b.endOfText | pack.NoLoss}
 	x.replies = x.replies[:0]
 	x.forks = nil
 	if d.HasNoAnswer() || d.Rejected.HasNoAnswer() {
@@ -266,12 +245,12 @@ func (b *builder) encodePair(x *batch, d *document) (ids []int32, first, branch 
 		if ids, err = b.encode(batches[i], &side); err != nil {
 			return ids, 0, 0, err
 		}
-		for len(ids) > 0 && ids[len(ids)-1]&noLoss != 0 {
+		for len(ids) > 0 && ids[len(ids)-1]&pack.NoLoss != 0 {
 			ids = ids[:len(ids)-1]
 		}
 		sides[i] = ids
 		for _, id := range ids {
-			plain[i] = append(plain[i], id&^noLoss)
+			plain[i] = append(plain[i], id&^pack.NoLoss)
 		}
 	}
 	if x.omitted.Chats == before.Chats { // a pair counts once
@@ -281,22 +260,22 @@ func (b *builder) encodePair(x *batch, d *document) (ids []int32, first, branch 
 	chosen, rejected := sides[0], sides[1]
 	first = commonPrefixLen(plain[0], plain[1])
 	if !d.Implicit {
-		isTarget := func(id int32) bool { return id&noLoss == 0 }
+		isTarget := func(id int32) bool { return id&pack.NoLoss == 0 }
 		first = min(first, slices.IndexFunc(chosen, isTarget), slices.IndexFunc(rejected, isTarget))
 	}
 	for _, f := range slices.Concat(x.forks, batches[1].forks) { // the sides share only the trunk of all their replies
-		first = min(first, int(f.depth)+1)
+		first = min(first, int(f.Depth)+1)
 	}
 	if first = max(first, 1); slices.Equal(plain[0], plain[1]) || first >= min(len(chosen), len(rejected)) {
 		x.replies, x.forks = x.replies[:0], nil
 		return dropped, 0, 0, nil
 	}
 	for i := range first {
-		chosen[i] |= noLoss
-		rejected[i] |= noLoss
+		chosen[i] |= pack.NoLoss
+		rejected[i] |= pack.NoLoss
 	}
 	for _, f := range batches[1].forks {
-		x.forks = append(x.forks, fork{f.at + int64(len(chosen)-first+1), f.depth})
+		x.forks = append(x.forks, pack.Fork{At: f.At + int64(len(chosen)-first+1), Depth: f.Depth})
 	}
 	return append(chosen, rejected[first-1:]...), first, len(chosen), nil
 }

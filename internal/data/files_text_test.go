@@ -7,13 +7,14 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
-func contents(d *Dataset) string {
+func contents(d *pack.Dataset) string {
 	var b strings.Builder
-	for _, doc := range d.docs {
-		d.decode(doc, func(text []byte, _ bool) { b.Write(text) })
+	for doc := range d.Entries() {
+		d.Decode(doc, func(text []byte, _ bool) { b.Write(text) })
 	}
 	return b.String()
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 )
 
@@ -116,9 +117,14 @@ func (t *ImageTable) Find(id int32) (Image, bool) {
 	return Image{}, false
 }
 
+func (t *ImageTable) findForPacking(id int32) (pack.Image, bool) {
+	f := t.find(id)
+	return f, f != nil
+}
+
 func (t *ImageTable) find(id int32) *imageFile {
 	all := t.all()
-	i, _ := slices.BinarySearchFunc(all, id, func(f *imageFile, id int32) int { return cmp.Compare(f.lastID(), id) })
+	i, _ := slices.BinarySearchFunc(all, id, func(f *imageFile, id int32) int { return cmp.Compare(f.LastID(), id) })
 	if i == len(all) || id < all[i].FirstID {
 		return nil
 	}
@@ -135,7 +141,11 @@ func (t *ImageTable) numberedByHash(hash [sha256.Size]byte) *imageFile {
 	return nil
 }
 
-func (m Image) lastID() int32 { return m.FirstID + int32(m.Tokens()-1) }
+// HasTimestamps reports whether m is a video with a timestamp before each pair of frames.
+func (m Image) HasTimestamps() bool { return m.Video != nil && m.Video.Times == nil }
+
+// LastID returns the id of the last token.
+func (m Image) LastID() int32 { return m.FirstID + int32(m.Tokens()-1) }
 
 // Tokens returns the sum of the images' tokens.
 func (t *ImageTable) Tokens() (n int64) {
@@ -222,9 +232,9 @@ func (f *imageFile) verify() error {
 func (d *Data) keepUsedImages() {
 	if t := d.Images; d.Stats.Skipped > 0 && t.Len() > 0 && d.Prompts == nil {
 		used := map[*imageFile]bool{}
-		for doc := range int32(d.file.documents) {
-			for at, n := int64(0), d.file.length(doc); at < n; at++ {
-				if f := t.find(d.file.token(doc, at) &^ noLoss); f != nil {
+		for doc := range int32(d.File.Documents) {
+			for at, n := int64(0), d.File.Length(doc); at < n; at++ {
+				if f := t.find(d.File.Token(doc, at) &^ pack.NoLoss); f != nil {
 					used[f], at = true, at+int64(f.Rows*f.Columns-1)
 				}
 			}
@@ -321,7 +331,7 @@ func (t *ImageTable) number(images []rowImage) error {
 		}
 		next := int32(t.settings.Vocab)
 		if n := len(t.numbered); n > 0 {
-			next = t.numbered[n-1].lastID() + 1
+			next = t.numbered[n-1].LastID() + 1
 		}
 		if f.Tokens() > int(math.MaxInt32-next) {
 			return errors.New("data.path: the distinct images have more than 2^31 tokens; lower data.images.max_tokens or data.videos.frame_tokens, or use fewer rows")

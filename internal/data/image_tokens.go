@@ -13,11 +13,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
 // tokenID returns the id of a special token that images or videos need.
-func tokenID(e Encoder, token string) (int32, error) {
+func tokenID(e pack.Encoder, token string) (int32, error) {
 	if ids := e.Encode(nil, token); len(ids) == 1 {
 		return ids[0], nil
 	}
@@ -26,11 +27,11 @@ func tokenID(e Encoder, token string) (int32, error) {
 
 // padTokens are the tokens of a rendered chat that stand for its images. Those of videos are -1 if it has none.
 type padTokens struct {
-	encoder                  Encoder
+	encoder                  pack.Encoder
 	image, video, start, end int32
 }
 
-func findPadTokens(e Encoder, hasVideos bool) (p padTokens, err error) {
+func findPadTokens(e pack.Encoder, hasVideos bool) (p padTokens, err error) {
 	p = padTokens{e, -1, -1, -1, -1}
 	if p.image, err = tokenID(e, chat.ImagePad); err != nil || !hasVideos {
 		return p, err
@@ -56,8 +57,8 @@ func (p padTokens) names() string {
 // A video with timestamps has a start and an end token around each pair of frames. The template's two are not kept
 // around the whole, as in transformers from 5.25 on.
 func (p padTokens) expand(dst []int32, m Image, after []int32, flags int32) []int32 {
-	stamped := m.Video != nil && m.Video.Times == nil
-	wrapped := stamped && len(dst) > 0 && dst[len(dst)-1]&^noLoss == p.start && len(after) > 0 && after[0]&^noLoss == p.end
+	stamped := m.HasTimestamps()
+	wrapped := stamped && len(dst) > 0 && dst[len(dst)-1]&^pack.NoLoss == p.start && len(after) > 0 && after[0]&^pack.NoLoss == p.end
 	if wrapped {
 		dst = dst[:len(dst)-1]
 	}
@@ -83,14 +84,14 @@ func (p padTokens) expand(dst []int32, m Image, after []int32, flags int32) []in
 func (p padTokens) appendTimestamp(dst []int32, timestamp string, flags int32) []int32 {
 	from := len(dst)
 	for ; from > 0; from-- {
-		token := string(p.encoder.TokenBytes(dst[from-1] &^ noLoss))
+		token := string(p.encoder.TokenBytes(dst[from-1] &^ pack.NoLoss))
 		if token == "" || !utf8.ValidString(token) || strings.ContainsFunc(token, isWordRune) {
 			break
 		}
 		timestamp = token + timestamp
 	}
 	for _, id := range p.encoder.Encode(nil, timestamp) {
-		if from == len(dst) || dst[from]&^noLoss != id {
+		if from == len(dst) || dst[from]&^pack.NoLoss != id {
 			dst = append(dst[:from], id|flags)
 		}
 		from++
@@ -103,7 +104,7 @@ func isWordRune(r rune) bool { return unicode.In(r, unicode.Letter, unicode.Numb
 // checkTextIDs rejects tokens that would be taken for those of an image.
 func (t *ImageTable) checkTextIDs(ids []int32) error {
 	for _, id := range ids {
-		if id &^= noLoss; imageid.Is(id, t.settings.Vocab) {
+		if id &^= pack.NoLoss; imageid.Is(id, t.settings.Vocab) {
 			return fmt.Errorf("the text has token %d, but the model's vocabulary has %d; use the model's own tokenizer", id, t.settings.Vocab)
 		}
 	}
@@ -126,23 +127,23 @@ func (b *builder) expandTree(x *batch, ids []int32, images []rowImage) ([]int32,
 	moved := make([]int, 0, len(ids)+1)
 	forks, depth := x.forks, int64(0)
 	for i, id := range ids {
-		if len(forks) > 0 && forks[0].at == int64(i) {
+		if len(forks) > 0 && forks[0].At == int64(i) {
 			f := &forks[0]
-			forks, depth = forks[1:], f.depth
+			forks, depth = forks[1:], f.Depth
 			kept, _ := slices.BinarySearch(pads, depth)
-			pads, f.at = pads[:kept], int64(len(out))
+			pads, f.At = pads[:kept], int64(len(out))
 			for _, n := range added[:kept] {
-				f.depth += n
+				f.Depth += n
 			}
 		}
 		moved = append(moved, len(out))
 		switch {
-		case !pad.has(id &^ noLoss):
+		case !pad.has(id &^ pack.NoLoss):
 			out = append(out, id)
 		case len(pads) == len(images):
 			return nil, fmt.Errorf("the text has %s more often than it has images; remove that token", chat.ImagePad)
 		default:
-			out = pad.expand(out, images[len(pads)].Image, ids[i+1:], noLoss)
+			out = pad.expand(out, images[len(pads)].Image, ids[i+1:], pack.NoLoss)
 			added[len(pads)], pads = int64(len(out)-moved[i]-1), append(pads, depth)
 		}
 		depth++
@@ -216,42 +217,4 @@ func (t *ImageTable) ExpandFiles(ctx context.Context, tok *tokenizer.Tokenizer, 
 	}
 	ids, _, err := t.expandPrompt(tok, ids, images)
 	return ids, err
-}
-
-// isImage reports whether a token of a document belongs to an image.
-func (t *tokenFile) isImage(doc int32, at int64) bool {
-	return t.token(doc, at)&^noLoss > int32(t.maxID)
-}
-
-// cutsImage reports whether truncating a long example would split an image, or take one from a prompt.
-func (d *Dataset) cutsImage(doc int32) bool {
-	f := d.file
-	if f.pairs {
-		leaves := d.shapeOf(f.entry(doc)).leaves
-		return slices.ContainsFunc(leaves[:], func(l leaf) bool {
-			return l.rows > 0 && (f.isImage(doc, l.from+l.rows-1) || d.cutsVideo(doc, l.from+l.rows))
-		})
-	}
-	from, to := d.window(doc)
-	if from > 0 && d.cutsVideo(doc, from) || f.piece(doc).to == 0 && d.cutsVideo(doc, to) {
-		return true
-	}
-	for at := from; from > 0 && at >= 0; at-- {
-		if f.isImage(doc, at) {
-			return true
-		}
-	}
-	return f.piece(doc).to == 0 && f.isImage(doc, to-1) // a piece of a tree ends at its last target
-}
-
-// cutsVideo reports whether a cut before a token would fall into a timestamp of a video.
-func (d *Dataset) cutsVideo(doc int32, cut int64) bool {
-	const maxTimestampTokens = 24 // with the markers around it, for a tokenizer of single bytes
-	for at := cut; at < min(cut+maxTimestampTokens, d.file.length(doc)); at++ {
-		id := d.file.token(doc, at) &^ noLoss
-		if f := d.images.find(id); f != nil {
-			return f.Video != nil && f.Video.Times == nil
-		}
-	}
-	return false
 }

@@ -69,7 +69,7 @@ func TestEveryDamagedImageIsNamedAtItsCurrentLine(t *testing.T) {
 		if !prompts {
 			d, _ := openLogged(t, s, o)
 			var histogram strings.Builder
-			d.file.writeHistogram(&histogram)
+			d.File.WriteHistogram(&histogram)
 			if strings.Contains(histogram.String(), "min 1,") {
 				t.Errorf("the lengths count the skipped rows:%s", &histogram)
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/parquet-go/parquet-go"
 
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
@@ -492,7 +493,7 @@ func TestSplitByPromptKeepsAnImageTogether(t *testing.T) {
 		return d
 	}
 	// Each image has one token, so the result counts the images that a split has.
-	count := func(set *Dataset) int {
+	count := func(set *pack.Dataset) int {
 		found := map[int32]bool{}
 		for k := range set.Packs() {
 			for _, id := range readWithEnds(set, 0, k).IDs {

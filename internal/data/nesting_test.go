@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // Each level extends the prompt of the one before it, like the turns of an agent's trace.
@@ -20,7 +21,7 @@ func TestPrefixNestingIsLimitedOnlyForRecurrentModels(t *testing.T) {
 	s.SequenceLength = 8192
 	s.SharePrefixes = true
 	s.Holdout = 0
-	depth := func(d *Dataset) (most int) {
+	depth := func(d *pack.Dataset) (most int) {
 		for k := range d.Packs() {
 			p := readWithEnds(d, 0, k)
 			most = max(most, rowtree.Link(make([]int32, d.Length()*rowtree.Columns), p.Start, p.End))
@@ -35,7 +36,7 @@ func TestPrefixNestingIsLimitedOnlyForRecurrentModels(t *testing.T) {
 		t.Errorf("sharing saves %d tokens with the limit and %d without", limited.SavedTokens(), free.SavedTokens())
 	}
 	s.Path, s.Sources = nil, []Source{{Path: s.Path, Repeat: 2}}
-	for _, d := range []*Dataset{limited, mustOpen(t, s.ForRecurrentModel(true), Options{}).Train} {
+	for _, d := range []*pack.Dataset{limited, mustOpen(t, s.ForRecurrentModel(true), Options{}).Train} {
 		if got := depth(d); got > rowtree.MaxDepth {
 			t.Errorf("the packs need %d states, and a plan has %d", got, rowtree.MaxDepth)
 		}

@@ -2,14 +2,12 @@ package data
 
 import (
 	"fmt"
-	"math"
-	"math/rand/v2"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
@@ -38,7 +36,7 @@ func fixture(t testing.TB, template, name, content string) Settings {
 
 // showMasks decodes the examples of an epoch, sorted, with targets in brackets
 // and end-of-text as $. It checks Valid and TargetBytes against the packs.
-func showMasks(t *testing.T, d *Dataset, epoch int) (examples []string) {
+func showMasks(t *testing.T, tok *tokenizer.Tokenizer, d *pack.Dataset, epoch int) (examples []string) {
 	t.Helper()
 	var targetBytes int64
 	for k, p := range read(d, epoch) {
@@ -49,8 +47,8 @@ func showMasks(t *testing.T, d *Dataset, epoch int) (examples []string) {
 			if p.Pos[i] == 0 {
 				examples = append(examples, "")
 			}
-			token := strings.Replace(string(d.encoder.TokenBytes(id)), eot, "$", 1)
-			if i > 0 && p.Targets[i-1] != Masked {
+			token := strings.Replace(string(tok.TokenBytes(id)), eot, "$", 1)
+			if i > 0 && p.Targets[i-1] != pack.Masked {
 				if p.Targets[i-1] != id || p.Start[i] != p.Start[i-1] {
 					t.Errorf("pack %d: target %d is not the next token of its example", k, i-1)
 				}
@@ -65,6 +63,15 @@ func showMasks(t *testing.T, d *Dataset, epoch int) (examples []string) {
 	}
 	slices.Sort(examples)
 	return slices.DeleteFunc(examples, func(s string) bool { return s == "$" })
+}
+
+// combinations returns the examples of each pack of an epoch, whatever the order of the packs.
+func combinations(d *pack.Dataset, epoch int) (all []string) {
+	for k := range d.Packs() {
+		all = append(all, fmt.Sprint(d.PackExamples(epoch, k)))
+	}
+	slices.Sort(all)
+	return all
 }
 
 func TestRowLayoutsAndMasks(t *testing.T) {
@@ -97,8 +104,8 @@ func TestRowLayoutsAndMasks(t *testing.T) {
 		d := mustOpen(t, s, Options{})
 		eval, err := PrepareHeldOut(t.Context(), s, d.Tokenizer, nil)
 		must(t, err)
-		for _, set := range []*Dataset{d.Train, eval.HeldOut, mustOpen(t, s, Options{Index: d.Index()}).Train} {
-			if got := showMasks(t, set, 0); !slices.Equal(got, []string{c.want}) {
+		for _, set := range []*pack.Dataset{d.Train, eval.HeldOut, mustOpen(t, s, Options{Index: d.Index()}).Train} {
+			if got := showMasks(t, d.Tokenizer, set, 0); !slices.Equal(got, []string{c.want}) {
 				t.Errorf("%s:\ngot  %q\nwant %q", c.row, got, c.want)
 			}
 		}
@@ -123,7 +130,7 @@ func TestLongRowsAreCounted(t *testing.T) {
 	for policy, want := range map[string]string{"truncate": "[34[a$] 45[ab] qq[a$] qq[ab]] 3 0", "drop": "[qq[a$]] 0 3"} {
 		s.LongRows = policy
 		d := mustOpen(t, s, Options{})
-		if got := fmt.Sprint(showMasks(t, d.Train, 0), d.Stats.Truncated, d.Stats.Dropped); got != want {
+		if got := fmt.Sprint(showMasks(t, d.Tokenizer, d.Train, 0), d.Stats.Truncated, d.Stats.Dropped); got != want {
 			t.Errorf("%s: got %s, want %s", policy, got, want)
 		}
 	}
@@ -162,33 +169,12 @@ func TestEveryEpochHasEachExampleOnce(t *testing.T) {
 	}
 	d := mustOpen(t, fixture(t, "", "a.csv", content), Options{})
 	for epoch := range 2 {
-		if !slices.Equal(showMasks(t, d.Train, epoch), want) {
+		if !slices.Equal(showMasks(t, d.Tokenizer, d.Train, epoch), want) {
 			t.Errorf("epoch %d does not have each example once", epoch)
 		}
 	}
-	if reflect.DeepEqual(d.Train.epoch(0).docs, d.Train.epoch(1).docs) {
+	if slices.Equal(combinations(d.Train, 0), combinations(d.Train, 1)) {
 		t.Error("two epochs group the examples in the same way")
-	}
-}
-
-func TestPaddingIsUnderFivePercent(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 2))
-	for _, c := range []struct{ capacity, base, spread int }{
-		{64, 8, 12}, {128, 8, 12}, {192, 38, 12}, {256, 38, 12}, {512, 38, 12}, {1024, 50, 3}, {512, 2, 150}, {4096, 20, 300},
-	} {
-		queue := make([]int32, 3000)
-		counts := make([]int, c.capacity+1)
-		tokens := 0
-		for i := range queue {
-			n := min(c.capacity, c.base+int(float64(c.spread)*math.Exp(r.NormFloat64()/2)))
-			queue[i] = int32(n)
-			counts[n] = counts[n] + 1
-			tokens = tokens + n
-		}
-		_, bounds := planPacks(queue, counts, c.capacity)
-		if padding := 1 - float64(tokens)/float64((len(bounds)-1)*c.capacity); padding < 0 || padding >= 0.05 {
-			t.Errorf("%+v: %.1f%% padding", c, 100*padding)
-		}
 	}
 }
 

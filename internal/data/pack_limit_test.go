@@ -8,12 +8,13 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/batch/balance"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
 // dealtPredictions is epochPredictions for steps of six packs that are dealt to three ranks.
-func dealtPredictions(t *testing.T, set *Dataset) (all []string) {
+func dealtPredictions(t *testing.T, set *pack.Dataset) (all []string) {
 	var packs []packed.Sequence
 	for k := range set.Packs() {
 		packs = append(packs, set.PackExamples(0, k))

@@ -4,7 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
 
@@ -30,20 +32,20 @@ func TestSourceSpansCoverEachTarget(t *testing.T) {
 			s.Rows = rowdecode.PreferenceRows
 		}
 		for _, s.SharePrefixes = range []bool{false, name != "text"} {
-			d, p := mustOpen(t, s, o).HeldOut, NewPack(s.SequenceLength)
+			d, p := mustOpen(t, s, o).HeldOut, pack.NewPack(s.SequenceLength)
 			p.End = make([]int32, d.Length())
-			if d.Sources() != 2 || d.Packs() == 0 || name == "split trees" && d.laterPieces == 0 {
-				t.Fatalf("%s: %d sources, %d packs and %d later pieces", name, d.Sources(), d.Packs(), d.laterPieces)
+			if d.Sources() != 2 || d.Packs() == 0 || name == "split trees" && !strings.Contains(d.Describe(), "repeat their history") {
+				t.Fatalf("%s: %d sources and %s", name, d.Sources(), d.Describe())
 			}
 			for pack := range d.Packs() {
 				d.Read(0, pack, p)
 				for _, span := range d.SourceSpans(pack) {
-					text, n := takeTargets(d, p.Targets[span.Start:span.End])
+					text, n := takeTargets(o.Tokenizer, p.Targets[span.Start:span.End])
 					if n != span.Targets || strings.Contains(text, []string{"Y", "X"}[span.Source]) {
 						t.Fatalf("%s: %+v has the %d targets %q", name, span, n, text)
 					}
 				}
-				if text, n := takeTargets(d, p.Targets); strings.ContainsAny(text, "XY") || n > 0 && !d.HasPairs() {
+				if text, n := takeTargets(o.Tokenizer, p.Targets); strings.ContainsAny(text, "XY") || n > 0 && !d.HasPairs() {
 					t.Fatalf("%s: the targets %q are in no span", name, text)
 				}
 			}
@@ -52,12 +54,12 @@ func TestSourceSpansCoverEachTarget(t *testing.T) {
 }
 
 // takeTargets decodes, counts and masks targets.
-func takeTargets(d *Dataset, targets []int32) (text string, n int) {
+func takeTargets(tok *tokenizer.Tokenizer, targets []int32) (text string, n int) {
 	for i, id := range targets {
-		if id != Masked {
-			text = text + string(d.encoder.TokenBytes(id))
+		if id != pack.Masked {
+			text = text + string(tok.TokenBytes(id))
 			n = n + 1
-			targets[i] = Masked
+			targets[i] = pack.Masked
 		}
 	}
 	return text, n

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -52,8 +53,8 @@ func openShared(t testing.TB, rows string, length int) *Data {
 	return mustOpen(t, s, Options{})
 }
 
-func readWithEnds(d *Dataset, epoch, k int) Pack {
-	p := NewPack(d.Length())
+func readWithEnds(d *pack.Dataset, epoch, k int) pack.Pack {
+	p := pack.NewPack(d.Length())
 	p.End = make([]int32, d.Length())
 	d.Read(epoch, k, p)
 	return p
@@ -61,7 +62,7 @@ func readWithEnds(d *Dataset, epoch, k int) Pack {
 
 // predictions returns what the loss of a pack depends on: for each target, the
 // tokens that its position attends to. It checks their position ids.
-func predictions(t *testing.T, p Pack) (all []string) {
+func predictions(t *testing.T, p pack.Pack) (all []string) {
 	t.Helper()
 	for q, target := range p.Targets {
 		var context []rune
@@ -77,7 +78,7 @@ func predictions(t *testing.T, p Pack) (all []string) {
 		if int(p.Pos[q]) != len(context)-1 {
 			t.Fatalf("position %d does not see itself", q)
 		}
-		if target != Masked {
+		if target != pack.Masked {
 			all = append(all, string(append(context, target)))
 		}
 	}
@@ -85,7 +86,7 @@ func predictions(t *testing.T, p Pack) (all []string) {
 }
 
 // epochPredictions returns the sorted predictions of an epoch, and checks the dataset's counts.
-func epochPredictions(t *testing.T, d *Dataset, epoch int) (all []string) {
+func epochPredictions(t *testing.T, d *pack.Dataset, epoch int) (all []string) {
 	t.Helper()
 	examples, used := 0, int64(0)
 	for k := range d.Packs() {
@@ -95,7 +96,7 @@ func epochPredictions(t *testing.T, d *Dataset, epoch int) (all []string) {
 			t.Errorf("pack %d: Valid is %d, want %d", k, got, valid(p))
 		}
 		for i, target := range slices.Backward(p.Targets) {
-			if target != Masked {
+			if target != pack.Masked {
 				used += int64(i + 1)
 				break
 			}
@@ -178,11 +179,11 @@ func TestPrefixTreesHoldTheSeparateExamples(t *testing.T) {
 }
 
 func TestPrefixTreeLayout(t *testing.T) {
-	const m, e = Masked, 256
+	const m, e = pack.Masked, 256
 	d := openShared(t, pairLine("abc", "x")+pairLine("abde", "y"), 10)
 	p := readWithEnds(d.Train, 0, 0)
 	id := func(text string) int32 { return d.Tokenizer.Encode(nil, text)[0] }
-	want := Pack{
+	want := pack.Pack{
 		IDs:     []int32{id("a"), id("b"), id("c"), id("x"), id("d"), id("e"), id("y"), e, e, e},
 		Targets: []int32{m, m, id("x"), e, m, id("y"), e, m, m, m},
 		Start:   []int32{0, 0, 0, 0, 0, 0, 0, 7, 8, 9},
@@ -254,7 +255,7 @@ func TestSharingKeepsSequencesMixed(t *testing.T) {
 		for k := range d.Train.Packs() {
 			counts := map[int32]int{}
 			for _, target := range readWithEnds(d.Train, 0, k).Targets {
-				if target != Masked && target != d.Train.EndOfText() {
+				if target != pack.Masked && target != d.Train.EndOfText() {
 					same += counts[target]
 					counts[target]++
 				}
@@ -265,7 +266,7 @@ func TestSharingKeepsSequencesMixed(t *testing.T) {
 		if got := float64(same) / float64(pairs); got > 1.1/labels {
 			t.Errorf("%s: %.2f of the pairs have the same label, want %.2f", name, got, 1.0/labels)
 		}
-		if slices.Equal(d.Train.epoch(0).docs, d.Train.epoch(1).docs) {
+		if slices.Equal(combinations(d.Train, 0), combinations(d.Train, 1)) {
 			t.Errorf("%s: two epochs combine the same examples", name)
 		}
 	}

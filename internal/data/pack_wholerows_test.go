@@ -2,12 +2,14 @@ package data
 
 import (
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/data/pack"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
 // textRows returns JSONL with texts of those numbers of tokens, end-of-text included, for a tokenizer of bytes.
@@ -21,16 +23,16 @@ func textRows(lengths ...int) (jsonl string, texts []string) {
 
 // segments returns the text of each run of positions that attend to each other in an epoch, with the target
 // of its last position. End-of-text is $.
-func segments(d *Dataset, epoch int) (all []string) {
+func segments(tok *tokenizer.Tokenizer, d *pack.Dataset, epoch int) (all []string) {
 	for _, p := range read(d, epoch) {
 		for i, target := range p.Targets {
 			switch {
-			case target == Masked:
+			case target == pack.Masked:
 				continue
 			case p.Pos[i] == 0:
-				all = append(all, string(d.encoder.TokenBytes(p.IDs[i])))
+				all = append(all, string(tok.TokenBytes(p.IDs[i])))
 			}
-			all[len(all)-1] += strings.Replace(string(d.encoder.TokenBytes(target)), "<|endoftext|>", "$", 1)
+			all[len(all)-1] += strings.Replace(string(tok.TokenBytes(target)), "<|endoftext|>", "$", 1)
 		}
 	}
 	slices.Sort(all)
@@ -73,7 +75,7 @@ func TestWholeRowsCutOnlyLongRowsAndKeepEveryTarget(t *testing.T) {
 		must(t, err)
 		defer repacked.Close()
 		for epoch, d := range []*Data{d, indexed, repacked} {
-			got := slices.Sorted(slices.Values(append(segments(d.Train, epoch), segments(d.HeldOut, 0)...)))
+			got := slices.Sorted(slices.Values(append(segments(d.Tokenizer, d.Train, epoch), segments(d.Tokenizer, d.HeldOut, 0)...)))
 			if !slices.Equal(got, want) || !d.Train.HasExamples() || !d.Train.IsPlainText() || d.Stats.Truncated > 0 {
 				t.Errorf("%s, epoch %d: got %q, want %q", name, epoch, got, want)
 			}
@@ -108,44 +110,6 @@ func TestWholeRowsChangesOnlyPackingOfPlainText(t *testing.T) {
 	s.WholeRows = true
 	if with, _ := openLogged(t, s, o); with.Fingerprint != without.Fingerprint || with.Train.IsPlainText() {
 		t.Error("data.whole_rows changed prompt/completion pairs")
-	}
-}
-
-func TestCutsAreThoseOfThePacks(t *testing.T) {
-	// The tokens fill 44 sequences, so an epoch leaves none out.
-	rows, texts := textRows(append(slices.Repeat([]int{19, 23, 17}, 20), 109, 31)...)
-	for _, whole := range []bool{false, true} {
-		s := rowSettings(t, "a.jsonl", rows)
-		s.WholeRows, s.SequenceLength = whole, 30
-		d, _ := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, "")})
-		var want []string
-		cut := map[int32]bool{}
-		for doc, c := range d.Train.cuts() {
-			row := d.file.stored(doc)
-			text, from := texts[row]+"$", int64(0)
-			for k := range c.count() {
-				at := c.first + k*c.stride
-				want = append(want, text[from:at+1])
-				from = at
-				cut[row] = true
-			}
-			want = append(want, text[from:])
-		}
-		slices.Sort(want)
-		if !slices.Equal(segments(d.Train, 0), want) {
-			t.Errorf("whole %v: got %q, want %q", whole, segments(d.Train, 0), want)
-		}
-		var report strings.Builder
-		must(t, d.Inspect(&report, len(texts)))
-		summary := fmt.Sprintf("cut in the first epoch: %d of 60 documents that would fit", len(cut)-2)
-		if whole {
-			summary = "split: 2 documents longer than a sequence, into 6 pieces"
-		}
-		got := report.String()
-		if strings.Count(got, "cut here") != len(cut) || !strings.Contains(got, summary) ||
-			!strings.Contains(got, " 61, 109 tokens:") || !strings.Contains(got, "max 109") {
-			t.Errorf("whole %v: the rows %v are cut, but the report is:\n%s", whole, slices.Sorted(maps.Keys(cut)), got)
-		}
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
@@ -19,7 +20,7 @@ func pairSettings(t testing.TB, name, content string) Settings {
 
 // attendedText decodes what position q of a pack attends to, and appends the targets of
 // [from, q] in brackets in place of the inputs that repeat them.
-func attendedText(d *Data, p Pack, from, q int) string {
+func attendedText(d *Data, p pack.Pack, from, q int) string {
 	var b strings.Builder
 	for k := int(p.Start[q]); k <= from; k++ {
 		if q < int(p.End[k]) {
@@ -29,11 +30,11 @@ func attendedText(d *Data, p Pack, from, q int) string {
 	trained := false
 	for k := from; k <= q; k++ {
 		id := p.Targets[k]
-		if trained != (id != Masked) {
+		if trained != (id != pack.Masked) {
 			b.WriteString(map[bool]string{false: "[", true: "]"}[trained])
 			trained = !trained
 		}
-		if id == Masked {
+		if id == pack.Masked {
 			id = p.IDs[k+1]
 		}
 		b.Write(d.Tokenizer.TokenBytes(id))
@@ -44,15 +45,15 @@ func attendedText(d *Data, p Pack, from, q int) string {
 // packedPairs returns the two sequences of each training pair of an epoch, by its index.
 func packedPairs(t *testing.T, d *Data, epoch int) []string {
 	set := d.Train
-	all, p := make([]string, set.Documents()), NewPack(set.Length())
+	all, p := make([]string, set.Documents()), pack.NewPack(set.Length())
 	p.End = make([]int32, set.Length())
-	for pack := range set.Packs() {
-		set.Read(epoch, pack, p)
+	for k := range set.Packs() {
+		set.Read(epoch, k, p)
 		count := func(from, to int) int {
-			return len(slices.DeleteFunc(slices.Clone(p.Targets[from:to]), func(id int32) bool { return id == Masked }))
+			return len(slices.DeleteFunc(slices.Clone(p.Targets[from:to]), func(id int32) bool { return id == pack.Masked }))
 		}
 		targets := 0
-		for _, pair := range set.AppendPairs(nil, epoch, pack) {
+		for _, pair := range set.AppendPairs(nil, epoch, k) {
 			all[pair.Index] += attendedText(d, p, pair.Start, pair.Branch-1) + " " + attendedText(d, p, pair.Branch, pair.End-1)
 			targets += count(pair.Start, pair.End)
 			if pair.ChosenTargets != count(pair.Start, pair.Branch) || pair.RejectedTargets != count(pair.Branch, pair.End) ||
@@ -60,8 +61,8 @@ func packedPairs(t *testing.T, d *Data, epoch int) []string {
 				t.Errorf("%+v in %v", pair, p)
 			}
 		}
-		if valid := set.Valid(epoch, pack); valid != targets || valid != count(0, set.Length()) {
-			t.Errorf("pack %d has %d valid targets, and its pairs %d", pack, valid, targets)
+		if valid := set.Valid(epoch, k); valid != targets || valid != count(0, set.Length()) {
+			t.Errorf("pack %d has %d valid targets, and its pairs %d", k, valid, targets)
 		}
 	}
 	return all
@@ -327,7 +328,7 @@ func TestPairsKeepTheirIndexAndSplitInEveryPacking(t *testing.T) {
 			t.Errorf("epoch %d has other pairs", epoch)
 		}
 	}
-	held := separate.HeldOut.docs
+	held := docsOf(separate.HeldOut)
 	for i, doc := range held {
 		if len(held)%3 != 0 || doc/3 != held[i/3*3]/3 {
 			t.Fatalf("the held-out pairs %v split a prompt", held)

@@ -3,26 +3,24 @@ package data
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"math/bits"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/base/bitset"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
 // Data is a corpus ready to train on.
 type Data struct {
-	Train   *Dataset
-	HeldOut *Dataset // has no packs if there is no validation set
+	pack.Sets
 	// Prompts is nil unless the settings are from ForPrompts. Train and HeldOut then have no packs.
 	Prompts *Prompts
 	// Images has those of all three. It is nil unless the settings are from ForImages.
@@ -44,8 +42,7 @@ type Data struct {
 	TokenizerDigest, TemplateDigest string
 
 	settings *Settings // that the packs were made with
-	file     *tokenFile
-	held     *bitset
+	held     *bitset.Set
 	cacheDir string
 	trained  string // file name of the trained tokenizer in the cache
 	findings *findings
@@ -58,21 +55,20 @@ type findings struct {
 	ChatTemplate string
 	Corrections  []string
 	SourceEnds   []int // stored documents up to the end of each source
-	Sources      []SourceStats
+	Sources      []pack.SourceStats
 	ScanFile     string // its name in the cache, or ""
 
 	Rejected      string // see notes
 	SkippedImages bool
 
-	Excluded bitset          // stored documents or prompts; see exclusions
+	Excluded bitset.Set      // stored documents or prompts; see exclusions
 	Rows     rowcount.Counts // complete only for prompts; see Data.Rows
 
 	Requests                chat.RequestSummary
 	ThinkingOn, ThinkingOff int
-	ReplayMatches           bitset // see replayPool
+	ReplayMatches           bitset.Set // see replayPool
 
-	mixture mixture        // set by divide
-	replay  []ReplayPrompt // all that divide may use
+	replay []pack.ReplayPrompt // all that divide may use
 }
 
 func (d *Data) found() *findings { return cmp.Or(d.findings, &findings{}) }
@@ -258,7 +254,7 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	if err != nil {
 		return nil, err
 	}
-	d := &Data{MaxID: int32(file.maxID), Stats: docs.scanned.Stats, Images: docs.images, file: file, cacheDir: c.dir}
+	d := &Data{MaxID: int32(file.MaxID), Stats: docs.scanned.Stats, Images: docs.images, File: file, cacheDir: c.dir}
 	d.Stats.Cached, d.Stats.ScanTime, d.Stats.TokenTime = cached, scanned.Sub(began), time.Since(scanned)
 	d.TokenizerDigest, d.TemplateDigest = fmt.Sprintf("sha256:%x", fingerprint), b.templateDigest(docs.settings.Template)
 	d.findings = &findings{StopTokens: b.stopTokens(file), Corrections: docs.Corrections.Names, SourceEnds: docs.sourceEnds()}
@@ -281,116 +277,74 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	if err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
-	d.findings.Sources = d.measureSources(docs.settings.Sources)
+	d.findings.Sources = d.MeasureSources()
 	for i, source := range d.findings.Sources {
 		if source.TrainedTokens == 0 {
 			docs.forSource(sourceKey(i)).gate(AllowUnusedData)("warning: nothing of %s is trained on, because its rows are dropped or held out; correct or remove the source", source.Name)
 		}
 	}
-	if line := d.describeReplay(); line != "" {
+	if line := d.DescribeReplay(docs.settings.Replay, len(docs.settings.ReplayKeys) > 0); line != "" {
 		c.log("%s", line)
 	}
-	if docs.split.holdsOutAll() {
-		d.warnOfCutRows(d.HeldOut, c.log)
-	} else {
-		d.warnOfCutRows(d.Train, c.log)
+	switch {
+	case 2*d.Stats.TextRows <= d.Stats.Documents:
+	case docs.split.holdsOutAll():
+		d.HeldOut.WarnOfCutRows(c.log)
+	default:
+		d.Train.WarnOfCutRows(c.log)
 	}
 	return d, nil
 }
 
 // divide creates the two datasets and the fingerprint.
-func (d *Data) divide(s Settings, e documentEncoder, heldOut bitset) (omitted omissions, err error) {
-	d.settings = new(s)
-	if s.WholeRows && d.file.onlyText() {
-		d.file.presentAsExamples()
+func (d *Data) divide(s Settings, e pack.Encoder, heldOut bitset.Set) (omitted pack.Omissions, err error) {
+	d.settings, d.held = new(s), &heldOut
+	if s.WholeRows && d.File.OnlyText() {
 		s.SharePrefixes, s.LongRows = false, "" // neither applies to plain text
 	}
-	if (len(s.Sources) > 0 || d.file.forked || d.file.wholeText) && d.file.examples && !d.file.pairs {
-		if err := d.file.cutLong(s.SequenceLength); err != nil {
-			return omitted, err
-		}
-	}
-	d.findings = d.found()
-	m, err := newMixture(s, d.file, d.findings.SourceEnds)
-	if d.findings.mixture = m; err != nil {
+	rules, err := s.packingRules(d.findings.SourceEnds)
+	if err != nil {
 		return omitted, err
 	}
-	count := 0
-	for _, b := range heldOut {
-		count += bits.OnesCount8(b)
+	d.Fingerprint, omitted, err = d.Divide(&pack.Options{
+		Length: s.SequenceLength, Seed: uint64(s.Seed), WholeRows: s.WholeRows, SharePrefixes: s.SharePrefixes, Recurrent: s.Recurrent,
+		HeldOut: heldOut, Excluded: d.findings.Excluded, Rules: rules, Replay: d.findings.replay, ReplayShare: s.Replay,
+		Encoder: e, FindImage: d.Images.findForPacking,
+	})
+	if err != nil {
+		return omitted, err
 	}
-	h := sha256.New()
-	h.Write(d.file.key[:])
-	for _, n := range []uint64{uint64(s.Seed), uint64(s.SequenceLength), uint64(count)} {
-		h.Write(binary.LittleEndian.AppendUint64(nil, n))
+	for _, p := range d.ReplayPrompts() {
+		d.MaxID = max(d.MaxID, slices.Max(p.IDs))
 	}
-	train, held := make([]int32, 0, max(int(d.file.documents)-count, 0)), make([]int32, 0, count)
-	var scratch [4]byte
-	for doc := range int32(d.file.documents) {
-		if d.findings.Excluded.has(int(d.file.stored(doc))) {
-			fmt.Fprintf(h, " without %d", doc)
-		} else if heldOut.has(int(d.file.stored(doc))) {
-			held = append(held, doc)
-			h.Write(binary.LittleEndian.AppendUint32(scratch[:0], uint32(doc)))
-		} else {
-			train = append(train, doc)
-		}
-	}
-	if m.writeSalt(h); d.file.examples {
-		fmt.Fprint(h, s.LongRows == dropLongRows) // also distinguishes whole rows from the same file's stream
-		if s.SharePrefixes {
-			fmt.Fprint(h, " prefix trees 1") // a change to the grouping or the plan needs a new number
-		}
-		d.Train = newExampleSet(d.file, d.Images, train, s, m, true, &omitted)
-		d.HeldOut = newExampleSet(d.file, d.Images, held, s, m, false, &omitted)
-		if err := omitted.checkLengths(d.file, e, s.SequenceLength); err != nil {
-			return omitted, err
-		}
-		if err := d.packWithReplay(s, e, h); err != nil {
-			return omitted, err
-		}
-		d.HeldOut.packExamples(s, e)
-	} else if len(d.findings.replay) > 0 {
-		return omitted, errReplayNeedsExamples
-	} else {
-		if d.Train, err = newDataset(d.file, m.withCopies(train), s.SequenceLength, uint64(s.Seed), true); err != nil {
-			return omitted, err
-		}
-		if d.HeldOut, err = newDataset(d.file, held, s.SequenceLength, uint64(s.Seed), false); err != nil {
-			return omitted, err
-		}
-	}
-	d.Train.encoder, d.HeldOut.encoder, d.held = e, e, &heldOut
-	d.HeldOut.mixture = m
 	d.Stats.TrainTokens, d.Stats.HeldOutTokens = d.Train.Tokens(), d.HeldOut.Tokens()
-	d.Fingerprint = fmt.Sprintf("%x", h.Sum(nil))
+	d.Stats.Truncated, d.Stats.Dropped = omitted.Truncated, omitted.TooLong+omitted.NoTargets
 	return omitted, nil
 }
 
 // report logs and records the examples that are not used in full.
-func (d *Data) report(o omissions, log func(string, ...any)) {
-	d.Stats.Truncated, d.Stats.Dropped = o.truncated, o.tooLong+o.noTargets
-	d.Stats.Skipped += o.rejected
+func (d *Data) report(o pack.Omissions, log func(string, ...any)) {
+	d.Stats.Skipped += o.Rejected
 	warn := func(verb string, n int, reason string) {
 		if n > 0 {
-			log("warning: %s %d of %s: %s", verb, n, text.Count(d.Stats.Documents, d.HeldOut.noun()), reason)
+			log("warning: %s %d of %s: %s", verb, n, text.Count(d.Stats.Documents, d.HeldOut.Noun()), reason)
 		}
 	}
-	long := fmt.Sprintf(text.TooLong+" (%d)", d.Train.length)
-	warn("truncated", o.truncated, long)
+	long := fmt.Sprintf(text.TooLong+" (%d)", d.Train.Length())
+	warn("truncated", o.Truncated, long)
 	rejected := "empty or rejected by the chat template"
 	if hint := d.Stats.shorterMedia(); hint != "" {
 		long, rejected = long+"; "+hint, "empty, with a damaged image, or rejected by the chat template"
 	}
-	warn("dropped", o.tooLong, long)
-	if d.file.pairs {
-		warn("dropped", o.noTargets, "an answer is empty, or both are identical")
-	} else if d.file.wholeText {
-		warn("dropped", o.noTargets, "the text is empty")
+	warn("dropped", o.TooLong, long)
+	if d.File.Pairs {
+		warn("dropped", o.NoTargets, "an answer is empty, or both are identical")
+	} else if d.File.OnlyText() {
+		warn("dropped", o.NoTargets, "the text is empty")
 	} else {
-		warn("dropped", o.noTargets, "no assistant message or completion")
+		warn("dropped", o.NoTargets, "no assistant message or completion")
 	}
-	warn("skipped", o.rejected, rejected)
+	warn("skipped", o.Rejected, rejected)
 }
 
 // shorterMedia says how to shorten rows with images or videos, or is "" if there are none.
@@ -407,32 +361,24 @@ func (s Stats) shorterMedia() string {
 var errNoReplies = errors.New("data.path: there is no text to predict: no row has a usable assistant message or completion")
 
 // checkTargets rejects a split that is needed but has nothing to predict.
-func (d *Data) checkTargets(docs *corpus, o omissions) error {
+func (d *Data) checkTargets(docs *corpus, o pack.Omissions) error {
 	evalOnly := docs.split.holdsOutAll()
-	noTraining := !evalOnly && d.Train.tokens == int64(d.Train.Documents())
+	noTraining := !evalOnly && d.Train.Tokens() == int64(d.Train.Documents())
 	noHeldOut := (docs.split.heldDocs > 0 || len(docs.settings.Validation) > 0) && d.HeldOut.TargetBytes() == 0
 	switch {
 	case !noTraining && !noHeldOut:
 		return nil
-	case o.tooLong > 0:
-		var longest int64
-		for doc := range int32(d.file.documents) {
-			if d.file.pairs {
-				longest = max(longest, d.file.length(doc))
-			} else {
-				longest = max(longest, d.file.branches(doc).longestPath())
-			}
-		}
-		err := fmt.Errorf("data.sequence_length: too few examples fit in %d tokens; raise it (the longest has %d)", d.Train.length, longest)
+	case o.TooLong > 0:
+		err := fmt.Errorf("data.sequence_length: too few examples fit in %d tokens; raise it (the longest has %d)", d.Train.Length(), d.File.LongestPath())
 		if hint := d.Stats.shorterMedia(); hint != "" {
 			err = fmt.Errorf("%w; %s", err, hint)
 		}
 		return err
-	case (noTraining || evalOnly) && d.file.pairs:
+	case (noTraining || evalOnly) && d.File.Pairs:
 		return errors.New("data.path: no preference pair has two different answers that are not empty")
-	case noTraining && !d.file.onlyText():
+	case noTraining && !d.File.OnlyText():
 		return fmt.Errorf("%w; %s", errNoReplies, chat.RewardHint)
-	case evalOnly && !d.file.onlyText():
+	case evalOnly && !d.File.OnlyText():
 		return errNoReplies
 	case noTraining || evalOnly:
 		return fmt.Errorf("data.path: there is no text to predict: no document has more than one token (documents: %d)", d.Stats.Documents)
@@ -445,5 +391,5 @@ func (d *Data) checkTargets(docs *corpus, o omissions) error {
 // Close unmaps the tokens. No data set may be read afterwards.
 func (d *Data) Close() error {
 	d.Images.closeDecoder()
-	return d.file.close()
+	return d.File.Close()
 }

@@ -40,7 +40,7 @@ func TestATextBecomesDataWithATokenizerOfItsOwn(t *testing.T) {
 		t.Errorf("ids up to %d of %d", d.MaxID, d.Tokenizer.VocabSize())
 	}
 	// Go's sources are in NFC, so all bytes come back.
-	if got := d.Train.textBytes() + d.HeldOut.textBytes(); got != st.TextBytes {
+	if got := textBytes(d.Train) + textBytes(d.HeldOut); got != st.TextBytes {
 		t.Errorf("tokens decode to %d bytes, the text has %d", got, st.TextBytes)
 	}
 	bits, err := d.TrigramBitsPerByte(t.Context())
@@ -57,7 +57,7 @@ func TestATextBecomesDataWithATokenizerOfItsOwn(t *testing.T) {
 	must(t, err)
 	var want []byte
 	for i := range docs {
-		if d.held.has(i) {
+		if d.held.Has(i) {
 			b, err := os.ReadFile(docs[i].path)
 			must(t, err)
 			want = append(append(want, b...), "<|endoftext|>"...)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/promptfile"
+	"github.com/gofsdp/gofsdp/internal/data/splitmix"
 )
 
 // Prompt is a row that the model completes during training. Its Answer may be empty.
@@ -53,7 +54,9 @@ func (p *Prompts) Step(step, n int) []*Prompt {
 	for len(batch) < n {
 		at := step*n + len(batch)
 		rest := p.orderOf(at / len(p.Train))[at%len(p.Train):]
-		batch = append(batch, pick(p.Train, rest[:min(len(rest), n-len(batch))])...)
+		for _, i := range rest[:min(len(rest), n-len(batch))] {
+			batch = append(batch, p.Train[i])
+		}
 	}
 	return batch
 }
@@ -76,28 +79,19 @@ func (p *Prompts) Columns() []string {
 func (p *Prompts) orderOf(epoch int) []int32 {
 	o := p.order
 	if o == nil {
-		return p.shuffle(len(p.Train), epoch)
+		return p.shuffle(epoch)
 	}
 	o.Lock()
 	defer o.Unlock()
 	if o.epoch != epoch || len(o.indices) != len(p.Train) {
 		o.epoch = epoch
-		o.indices = p.shuffle(len(p.Train), epoch)
+		o.indices = p.shuffle(epoch)
 	}
 	return o.indices
 }
 
-func (p *Prompts) shuffle(n, epoch int) []int32 {
-	order, r := identity(n), random{key(p.seed, useDocuments, uint64(epoch))}
-	r.shuffle(order)
-	return order
-}
-
-func pick(prompts []*Prompt, indices []int32) (picked []*Prompt) {
-	for _, i := range indices {
-		picked = append(picked, prompts[i])
-	}
-	return picked
+func (p *Prompts) shuffle(epoch int) []int32 {
+	return splitmix.Shuffled(splitmix.Identity(len(p.Train)), p.seed, splitmix.Documents, uint64(epoch))
 }
 
 // describeSplit lets a process that opens an index check that it has split the rows in the same way.
@@ -112,7 +106,7 @@ func (p *Prompts) inspect(w io.Writer, n int, rows string, images *ImageTable) e
 	for _, q := range distinct[:min(n, len(distinct))] {
 		report += fmt.Sprintf("\n%s, %s:\n  prompt  %q\n", q.Where, text.Count(len(q.PromptIDs), "token"), q.Prompt)
 		for _, image := range q.Images {
-			report += fmt.Sprintf("  %s   %s\n", image.kind(), image.describe())
+			report += fmt.Sprintf("  %s   %s\n", image.Kind(), image.Describe())
 		}
 		if answer := q.Answer + q.ToolCalls; answer != "" {
 			report += fmt.Sprintf("  answer  %q\n", answer)

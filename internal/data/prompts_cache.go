@@ -16,6 +16,7 @@ import (
 	"sync"
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/base/bitset"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/version"
@@ -42,7 +43,7 @@ type promptNotes struct {
 	Images        imageFiles
 	Requests      chat.RequestSummary
 
-	OtherSplit, BadPrompt bitset // see rowFlaws
+	OtherSplit, BadPrompt bitset.Set // see rowFlaws
 
 	SkippedImages      bool // see ImageTable.skippedImages
 	HasChats, HasPlain bool

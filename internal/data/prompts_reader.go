@@ -267,10 +267,10 @@ func (r *promptReader) store(p *pendingPrompt, out *promptfile.Writer) error {
 	}
 	r.requests.addPrompt(p)
 	if p.flaws.otherSplit {
-		r.notes.OtherSplit.set(r.notes.Rows)
+		r.notes.OtherSplit.Add(r.notes.Rows)
 	}
 	if p.flaws.badPrompt {
-		r.notes.BadPrompt.set(r.notes.Rows)
+		r.notes.BadPrompt.Add(r.notes.Rows)
 	}
 	r.notes.Rows++
 	r.notes.HasTextAnswer = r.notes.HasTextAnswer || slices.Contains(p.Chat.Corrections, chat.TextAnswerCorrection)

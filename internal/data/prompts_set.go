@@ -19,7 +19,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/promptfile"
+	"github.com/gofsdp/gofsdp/internal/data/splitmix"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
@@ -142,11 +144,8 @@ func (r *promptSet) open(t *tokenizer.Tokenizer) (*Data, error) {
 	}
 	r.rows = nil                  // saves memory
 	endOfText, _ := t.EndOfText() // only pads
-	file := &tokenFile{endOfText: uint32(max(endOfText, 0))}
-	d := &Data{Prompts: prompts, Images: r.images, Stats: r.scanned.Stats, file: file}
-	d.Train = &Dataset{file: file, length: r.settings.SequenceLength}
-	d.HeldOut = &Dataset{file: file, length: r.settings.SequenceLength}
-	return d, nil
+	sets := pack.Empty(max(endOfText, 0), r.settings.SequenceLength)
+	return &Data{Sets: sets, Prompts: prompts, Images: r.images, Stats: r.scanned.Stats}, nil
 }
 
 // load collects the rows that are not excluded and leave room for a completion, and reports the task's rows among them.
@@ -169,7 +168,7 @@ func (r *promptSet) load() error {
 		}
 		if s.Environment { // even equal rows are different tasks if reset draws one
 			copies[stored.WordHash]++
-			row.words = mix(stored.WordHash + mix(copies[stored.WordHash]))
+			row.words = splitmix.Mix(stored.WordHash + splitmix.Mix(copies[stored.WordHash]))
 			row.split = row.words
 		}
 		row.draw = r.split.draw(cmp.Or(row.images, row.split))
@@ -206,11 +205,11 @@ func (r *promptSet) excludePrompt(number int, row promptfile.Row) bool {
 	notes := &r.stored.notes
 	file := notes.Files[row.File]
 	if r.known != nil {
-		return r.known.Excluded.has(number)
+		return r.known.Excluded.Has(number)
 	} else if file.Validation {
 		return false
 	}
-	flaws := rowFlaws{otherSplit: file.MixesSplits && notes.OtherSplit.has(number), badPrompt: notes.BadPrompt.has(number)}
+	flaws := rowFlaws{otherSplit: file.MixesSplits && notes.OtherSplit.Has(number), badPrompt: notes.BadPrompt.Has(number)}
 	where := func() string { return row.Where }
 	return r.split.exclude(number, where, flaws, func() []content { return contentsOfTurns(decodeTurns(row.Turns)) })
 }
@@ -378,6 +377,6 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 	}
 	r.scanned.Account.LeaveOut(rowcount.Leaked, len(overlap))
 	r.countImageLeaks(p)
-	p.HeldOut = pick(p.HeldOut, p.shuffle(len(p.HeldOut), 0))
+	p.HeldOut = splitmix.Shuffled(p.HeldOut, p.seed, splitmix.Documents, 0)
 	return p, nil
 }

@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/base/bitset"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
 type replayCandidate struct {
-	ReplayPrompt
+	pack.ReplayPrompt
 	question content
 }
 
@@ -20,7 +22,7 @@ type replayPool struct {
 	candidates []replayCandidate // those of data.replay_prompts, and then the built-in ones
 	own        int               // from data.replay_prompts
 	byWords    map[uint64][]int  // indexes of candidates
-	matches    bitset            // the candidates that a row has too
+	matches    bitset.Set        // the candidates that a row has too
 }
 
 func newReplayPool(candidates []replayCandidate, own int) replayPool {
@@ -35,7 +37,7 @@ func newReplayPool(candidates []replayCandidate, own int) replayPool {
 func (p *replayPool) match(question content) {
 	for _, i := range p.byWords[question.words] {
 		if system := p.candidates[i].question.system; system == 0 || question.system == 0 || system == question.system {
-			p.matches.set(i)
+			p.matches.Add(i)
 		}
 	}
 }
@@ -63,7 +65,7 @@ func (a replayAudit) finish(r *scanResult) {
 }
 
 // choose returns the prompts in the order in which replay takes them. It follows the matching of all rows.
-func (p *replayPool) choose(s Settings, log func(string, ...any)) (prompts []ReplayPrompt, _ error) {
+func (p *replayPool) choose(s Settings, log func(string, ...any)) (prompts []pack.ReplayPrompt, _ error) {
 	if len(p.candidates) == 0 {
 		return nil, nil
 	} else if len(s.ReplayKeys) > 0 {
@@ -71,10 +73,10 @@ func (p *replayPool) choose(s Settings, log func(string, ...any)) (prompts []Rep
 	}
 	matches := 0
 	for i, c := range p.candidates {
-		if 0 < p.own && p.own <= i && len(prompts) >= minReplayPrompts {
+		if 0 < p.own && p.own <= i && len(prompts) >= pack.MinReplayPrompts {
 			break
 		}
-		if p.matches.has(i) {
+		if p.matches.Has(i) {
 			matches++
 		} else {
 			prompts = append(prompts, c.ReplayPrompt)
@@ -87,9 +89,9 @@ func (p *replayPool) choose(s Settings, log func(string, ...any)) (prompts []Rep
 		log("warning: replay leaves out %s that the data or the task has too, because the base's replies would contradict their answers",
 			text.Count(matches, "prompt"))
 	}
-	if n := p.usableOwn(); p.own > 0 && n < minReplayPrompts {
+	if n := p.usableOwn(); p.own > 0 && n < pack.MinReplayPrompts {
 		log("warning: data.replay_prompts has %s for replay, so built-in English ones make up the minimum of %d",
-			text.Count(n, "distinct prompt"), minReplayPrompts)
+			text.Count(n, "distinct prompt"), pack.MinReplayPrompts)
 	}
 	return prompts, nil
 }
@@ -97,7 +99,7 @@ func (p *replayPool) choose(s Settings, log func(string, ...any)) (prompts []Rep
 // usableOwn counts the prompts of data.replay_prompts that no row has.
 func (p *replayPool) usableOwn() (n int) {
 	for i := range p.own {
-		if !p.matches.has(i) {
+		if !p.matches.Has(i) {
 			n++
 		}
 	}
@@ -105,7 +107,7 @@ func (p *replayPool) usableOwn() (n int) {
 }
 
 // chooseSaved returns the prompts to which a checkpoint has replies. It keeps matches, so that the batches stay the same.
-func (p *replayPool) chooseSaved(keys []string, log func(string, ...any)) (prompts []ReplayPrompt, _ error) {
+func (p *replayPool) chooseSaved(keys []string, log func(string, ...any)) (prompts []pack.ReplayPrompt, _ error) {
 	matches := 0
 	hasOwn := false
 	for i, c := range p.candidates {
@@ -114,11 +116,11 @@ func (p *replayPool) chooseSaved(keys []string, log func(string, ...any)) (promp
 		}
 		prompts = append(prompts, c.ReplayPrompt)
 		hasOwn = hasOwn || i < p.own
-		if p.matches.has(i) {
+		if p.matches.Has(i) {
 			matches++
 		}
 	}
-	if len(prompts) < min(len(keys), minReplayPrompts) || !hasOwn && p.usableOwn() > 0 {
+	if len(prompts) < min(len(keys), pack.MinReplayPrompts) || !hasOwn && p.usableOwn() > 0 {
 		return nil, fmt.Errorf("data.replay_prompts: the checkpoint has the base's replies to %s, and a resumed run cannot add any; "+
 			"restore its prompts and chat template, start a new run, or set data.replay to 0 and list it in run.checkpoint.allow_changes",
 			text.Count(len(keys), "other prompt"))

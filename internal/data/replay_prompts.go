@@ -15,24 +15,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
+	"github.com/gofsdp/gofsdp/internal/data/splitmix"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
-
-const (
-	// minReplayPrompts is the fewest distinct prompts that were seen to keep a model's general answers.
-	minReplayPrompts = 36
-	// maxReplayPrompts bounds the time before step 1, and the replies that each checkpoint keeps.
-	maxReplayPrompts = 2000
-)
-
-// ReplayPrompt is a prompt whose reply by the base is trained on; see Settings.Replay.
-type ReplayPrompt struct {
-	Key       string // identifies the prompt and its thinking mode in a checkpoint
-	IDs       []int32
-	MaxTokens int // of the reply, with any stop token
-}
 
 // replayReader collects distinct prompts. Every second one asks a model to think, if its template has that switch.
 type replayReader struct {
@@ -55,7 +43,7 @@ func readReplayPrompts(ctx context.Context, s Settings, tok *tokenizer.Tokenizer
 	} else if err != nil {
 		return pool, err
 	}
-	r := &replayReader{tok: tok, template: template, seen: map[string]bool{}, limit: maxReplayPrompts}
+	r := &replayReader{tok: tok, template: template, seen: map[string]bool{}, limit: pack.MaxReplayPrompts}
 	if len(s.ReplayPrompts) > 0 {
 		if err := r.readFiles(ctx, s, log); err != nil {
 			return pool, fmt.Errorf("data.replay_prompts: %w", reword(err, strings.NewReplacer("data.path: ", "").Replace))
@@ -82,17 +70,10 @@ func (r *replayReader) readFiles(ctx context.Context, s Settings, log func(strin
 		return fmt.Errorf("%s has no prompts; write one per line", strings.Join(s.ReplayPrompts, ", "))
 	}
 	if r.isFull() {
-		log("note: replay draws from the first %d distinct prompts of data.replay_prompts", maxReplayPrompts)
+		log("note: replay draws from the first %d distinct prompts of data.replay_prompts", pack.MaxReplayPrompts)
 	}
 	r.dropLongPrompts(log)
-	order := identity(len(r.prompts))
-	generator := random{key(uint64(s.Seed), useDocuments, 0)}
-	generator.shuffle(order)
-	shuffled := make([]replayCandidate, len(order))
-	for i, from := range order {
-		shuffled[i] = r.prompts[from]
-	}
-	r.prompts = shuffled
+	r.prompts = splitmix.Shuffled(r.prompts, uint64(s.Seed), splitmix.Documents, 0)
 	return nil
 }
 
@@ -206,6 +187,19 @@ func (r *replayReader) add(source, rendered string, question content) {
 	}
 	r.seen[source] = true
 	digest := sha256.Sum256(fmt.Append(nil, source, r.nextThinks() && r.template.SwitchesThinking()))
-	prompt := ReplayPrompt{Key: fmt.Sprintf("%x", digest[:8]), IDs: r.tok.Encode(nil, rendered)}
+	prompt := pack.ReplayPrompt{Key: fmt.Sprintf("%x", digest[:8]), IDs: r.tok.Encode(nil, rendered)}
 	r.prompts = append(r.prompts, replayCandidate{prompt, question})
+}
+
+// checkReplay reports the settings that conflict with replay.
+func (s Settings) checkReplay(bad func(key, format string, args ...any)) {
+	switch {
+	case !(s.Replay >= 0 && s.Replay < 1):
+		bad("replay", "%v must be at least 0 and less than 1; it is a share of the examples, such as 0.1", s.Replay)
+	case s.Replay == 0:
+	case s.hasPairs() || s.promptsOnly():
+		bad("replay", "applies only to train.objective: sft; remove it, and limit the drift with train.dpo.beta or train.grpo.beta")
+	case s.Random():
+		bad("replay", "does not apply to random tokens; remove it")
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
@@ -25,7 +26,7 @@ func replayTexts(d *Data) (texts []string) {
 	return texts
 }
 
-func allPredictions(t *testing.T, d *Dataset, epoch int) (all []string) {
+func allPredictions(t *testing.T, d *pack.Dataset, epoch int) (all []string) {
 	for k := range d.Packs() {
 		p := readWithEnds(d, epoch, k)
 		if got := d.Valid(epoch, k); got != valid(p) {

@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
@@ -21,7 +22,7 @@ func (b *builder) encodeTokens(x *batch, d *document) ([]int32, error) {
 	ids := append(x.scratch[:0], t.IDs...)
 	for i, trained := range t.Trained {
 		if !trained && b.settingsOf(d).Loss != lossOnAll {
-			ids[i] |= noLoss
+			ids[i] |= pack.NoLoss
 		}
 	}
 	x.replies = append(x.replies, t.Reply)

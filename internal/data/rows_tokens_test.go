@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
@@ -184,8 +185,8 @@ func TestTokenRowsWithImages(t *testing.T) {
 	pads := question.Images[0].Tokens()
 	d, log := openLogged(t, imageSettings(t, o, "ids.jsonl", withColumns(row(pads), images)), o)
 	var prompt []int32
-	for i := int64(0); d.file.token(0, i)&noLoss != 0; i++ {
-		prompt = append(prompt, d.file.token(0, i)&^noLoss)
+	for i := int64(0); d.File.Token(0, i)&pack.NoLoss != 0; i++ {
+		prompt = append(prompt, d.File.Token(0, i)&^pack.NoLoss)
 	}
 	if !slices.Equal(prompt, question.PromptIDs) || strings.Contains(log, "warning") {
 		t.Errorf("the prompt is %v, and that of the chat %v; log:\n%s", prompt, question.PromptIDs, log)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/bitset"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
@@ -30,11 +31,11 @@ type scanResult struct {
 	leaked                                  []content // of the rows that were found
 
 	Requests      chat.RequestSummary
-	ReplayMatches bitset   // see replayPool
-	lostClasses   []string // see classAudit
+	ReplayMatches bitset.Set // see replayPool
+	lostClasses   []string   // see classAudit
 
 	// cachedScan.record adds the state of the split, the files and the decoder.
-	Held, Excluded     bitset
+	Held, Excluded     bitset.Set
 	HeldDocs           int
 	Threshold          float64
 	Corrections, Salts []string

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
@@ -93,6 +95,24 @@ func (s Settings) OfSource(i int) Settings {
 	return s
 }
 
+// packingRules takes the number of stored documents up to the end of each source.
+func (s Settings) packingRules(ends []int) (all []pack.Rules, _ error) {
+	if len(ends) != len(s.Sources) {
+		return nil, fmt.Errorf("it has %d sources, not %d", len(ends), len(s.Sources))
+	}
+	add := func(source Source, end int, own Settings) {
+		all = append(all, pack.Rules{
+			Name: cmp.Or(source.Name, strings.Join(source.Path, ", ")), End: int32(end), Copies: max(source.Repeat, 1),
+			SkipBad: own.BadRows == skipBadRows, DropLong: own.LongRows == dropLongRows, RefuseLong: own.LongRows == refuseLongRows,
+		})
+	}
+	for i, source := range s.Sources {
+		add(source, ends[i], s.OfSource(i))
+	}
+	add(Source{}, math.MaxInt32, s)
+	return all, nil
+}
+
 // checkSources needs settings that are right otherwise, since each source inherits their mistakes.
 func (s Settings) checkSources() (errs []error) {
 	for i, source := range s.Sources {
@@ -166,3 +186,6 @@ type rewordedError struct {
 
 func (e *rewordedError) Error() string { return e.text }
 func (e *rewordedError) Unwrap() error { return e.err }
+
+// Sources describes each of Settings.Sources.
+func (d *Data) Sources() []pack.SourceStats { return slices.Clone(d.found().Sources) }

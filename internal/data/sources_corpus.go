@@ -7,8 +7,10 @@ import (
 	"math"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/base/bitset"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/data/splitmix"
 )
 
 // sourceReader is the state of one of Settings.Sources in a corpus.
@@ -19,7 +21,7 @@ type sourceReader struct {
 	files   []file // a part of corpus.files
 
 	// The sample of Source.Limit, by the numbers of the rows and text files, counted from 1.
-	leftOut bitset
+	leftOut bitset.Set
 	lastRow int // 0 until the sample is drawn
 
 	keepsRows bool // none is held out by its draw
@@ -104,13 +106,13 @@ func (c *corpus) drawSamples(ctx context.Context) error {
 		}
 		alone, meter := *c, newMeter(ctx, "sampled", 0, c.log)
 		alone.files = s.files
-		var usable bitset
+		var usable bitset.Set
 		remaining, last := 0, 0
 		err := alone.each(ctx, func(d *document) error {
 			meter.add(d.Size())
 			if !d.more {
 				remaining, last = remaining+1, d.number
-				usable.set(d.number)
+				usable.Add(d.number)
 			}
 			return nil
 		})
@@ -120,15 +122,15 @@ func (c *corpus) drawSamples(ctx context.Context) error {
 		if remaining < s.config.Limit {
 			c.log("data: %s.limit is %d, but the source has only %s", s.key, s.config.Limit, text.Count(remaining, "row"))
 		}
-		r, needed := random{key(uint64(c.settings.Seed), useSample, 0)}, s.config.Limit
+		r, needed := splitmix.New(uint64(c.settings.Seed), splitmix.Sample, 0), s.config.Limit
 		for number := 1; number <= last; number++ {
-			if !usable.has(number) {
+			if !usable.Has(number) {
 				continue
 			}
-			if r.below(uint64(remaining)) < uint64(needed) {
+			if r.Below(uint64(remaining)) < uint64(needed) {
 				needed--
 			} else {
-				s.leftOut.set(number)
+				s.leftOut.Add(number)
 			}
 			remaining--
 		}
@@ -152,7 +154,7 @@ func (p *pass) nextRow() (sampled bool, err error) {
 	case p.number > p.source.lastRow:
 		return false, errFull
 	}
-	return !p.source.leftOut.has(p.number), nil
+	return !p.source.leftOut.Has(p.number), nil
 }
 
 // finishSources completes a scan: it collects the sources' corrections and checks that each has text.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
@@ -44,26 +45,26 @@ func (s Source) with(limit, repeat int) Source {
 }
 
 // documentTexts counts the documents of a set by their text.
-func documentTexts(d *Dataset) map[string]int {
+func documentTexts(d *pack.Dataset) map[string]int {
 	counts := map[string]int{}
-	for _, doc := range d.docs {
+	for doc := range d.Entries() {
 		var b strings.Builder
-		d.decode(doc, func(text []byte, _ bool) { b.Write(text) })
+		d.Decode(doc, func(text []byte, _ bool) { b.Write(text) })
 		counts[b.String()]++
 	}
 	return counts
 }
 
 // epochTargets counts the targets of an epoch's packs by their token.
-func epochTargets(t *testing.T, d *Dataset, epoch int) (counts map[int32]int, total int64) {
-	counts, p := map[int32]int{}, NewPack(d.Length())
+func epochTargets(t *testing.T, d *pack.Dataset, epoch int) (counts map[int32]int, total int64) {
+	counts, p := map[int32]int{}, pack.NewPack(d.Length())
 	p.End = make([]int32, d.Length())
-	for pack := range d.Packs() {
-		d.Read(epoch, pack, p)
-		targets := slices.DeleteFunc(slices.Clone(p.Targets), func(id int32) bool { return id == Masked })
+	for k := range d.Packs() {
+		d.Read(epoch, k, p)
+		targets := slices.DeleteFunc(slices.Clone(p.Targets), func(id int32) bool { return id == pack.Masked })
 		total += int64(len(targets))
-		if len(targets) != d.Valid(epoch, pack) {
-			t.Errorf("pack %d has %d targets, and Valid says %d", pack, len(targets), d.Valid(epoch, pack))
+		if len(targets) != d.Valid(epoch, k) {
+			t.Errorf("pack %d has %d targets, and Valid says %d", k, len(targets), d.Valid(epoch, k))
 		}
 		for _, id := range targets {
 			counts[id]++
@@ -78,10 +79,10 @@ func TestSourcesMixChatsTemplatesAndText(t *testing.T) {
 	for _, s.SharePrefixes = range []bool{false, true} {
 		d, log := openLogged(t, s, o)
 		// A reply and an answer have their end token. The book has 900 bytes, of which the first is no target.
-		want := []SourceStats{
-			{"chats.jsonl", 10, 0, 10 * 4, 40.0 / 1210},
-			{"qa.csv", 90, 0, 90 * 3, 270.0 / 1210},
-			{"book.txt", 15, 0, 900, 900.0 / 1210},
+		want := []pack.SourceStats{
+			{Name: "chats.jsonl", Documents: 10, HeldOutDocuments: 0, TrainedTokens: 10 * 4, Share: 40.0 / 1210},
+			{Name: "qa.csv", Documents: 90, HeldOutDocuments: 0, TrainedTokens: 90 * 3, Share: 270.0 / 1210},
+			{Name: "book.txt", Documents: 15, HeldOutDocuments: 0, TrainedTokens: 900, Share: 900.0 / 1210},
 		}
 		if !slices.Equal(d.Sources(), want) || strings.Contains(log, "warning") {
 			t.Errorf("got %+v, want %+v; log: %s", d.Sources(), want, log)
@@ -101,7 +102,7 @@ func TestSourcesMixChatsTemplatesAndText(t *testing.T) {
 			}
 		}
 		other := mustOpen(t, s, Options{Tokenizer: o.Tokenizer, Index: d.Index()})
-		if !slices.Equal(other.Train.docs, d.Train.docs) || !slices.Equal(other.Sources(), want) {
+		if !slices.Equal(docsOf(other.Train), docsOf(d.Train)) || !slices.Equal(other.Sources(), want) {
 			t.Errorf("the index gives %+v", other.Sources())
 		}
 	}
@@ -205,7 +206,7 @@ func TestLeakageAcrossSources(t *testing.T) {
 	d, log := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, turnTemplate)})
 	want := 0 // rows that only one of the sources holds out
 	for row := range 40 {
-		if d.held.has(row) != d.held.has(40+row) {
+		if d.held.Has(row) != d.held.Has(40+row) {
 			want++
 		}
 	}

@@ -5,10 +5,12 @@ import (
 	"math"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/base/bitset"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
+	"github.com/gofsdp/gofsdp/internal/data/splitmix"
 )
 
 // holdOutAll is the threshold of a corpus that is only evaluated.
@@ -28,7 +30,7 @@ type split struct {
 // assignment is the part of a split that each scan computes again.
 type assignment struct {
 	documents, heldDocs int
-	held                bitset
+	held                bitset.Set
 	excluded            exclusions
 	lowest              float64 // smallest draw of a document that is not empty
 	keys                splitKeys
@@ -54,11 +56,11 @@ func (s *split) holdsOutAll() bool { return s.threshold == holdOutAll }
 func (s *split) isDrawn() bool { return s.threshold > 0 && !s.holdsOutAll() }
 
 func (s *split) draw(splitKey uint64) float64 {
-	return unit(key(uint64(s.corpus.settings.Seed), useHoldout, splitKey))
+	return splitmix.Unit(uint64(s.corpus.settings.Seed), splitmix.Holdout, splitKey)
 }
 
 // trainsOn reports whether the last scan gave a document to training.
-func (s *split) trainsOn(index int) bool { return !s.held.has(index) && !s.excluded.rows.has(index) }
+func (s *split) trainsOn(index int) bool { return !s.held.Has(index) && !s.excluded.rows.Has(index) }
 
 // canLeak reports whether there are both training rows and rows that are evaluated.
 func (s *split) canLeak() bool {
@@ -98,7 +100,7 @@ func (s *split) add(piece *document) placed {
 	}
 	d.held = !d.excluded && (draw < s.threshold && (source == nil || !source.keepsRows) || d.tail || d.file.validation)
 	if d.held {
-		s.held.set(d.index)
+		s.held.Add(d.index)
 		s.heldDocs++
 	}
 	if source != nil {
@@ -233,23 +235,4 @@ func (s *split) choosePrompts(all []promptRow) {
 	default:
 		s.threshold = math.Nextafter(lowest, 1)
 	}
-}
-
-// bitset is a set of document numbers.
-type bitset []byte
-
-func (b bitset) has(i int) bool { return i/8 < len(b) && b[i/8]&(1<<(i%8)) != 0 }
-
-func (b *bitset) set(i int) {
-	for len(*b) <= i/8 {
-		*b = append(*b, 0)
-	}
-	(*b)[i/8] |= 1 << (i % 8)
-}
-
-// add is set, and reports whether i is new.
-func (b *bitset) add(i int) bool {
-	isNew := !b.has(i)
-	b.set(i)
-	return isNew
 }

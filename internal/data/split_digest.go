@@ -24,7 +24,7 @@ func (d *Data) HeldOutDigest() string {
 		}
 	case d.held != nil && len(d.settings.Validation) == 0:
 		for doc := range 8 * len(*d.held) {
-			if d.held.has(doc) {
+			if d.held.Has(doc) {
 				fmt.Fprintln(h, doc)
 			}
 		}

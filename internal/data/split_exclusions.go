@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/base/bitset"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
@@ -14,7 +15,7 @@ import (
 
 // exclusions are the excluded rows of a corpus.
 type exclusions struct {
-	rows       bitset
+	rows       bitset.Set
 	byReason   map[rowcount.Reason]tally
 	candidates int             // rows of the training files
 	repeated   map[uint64]bool // the validation and task rows that excluded rows repeat, by content.words
@@ -62,7 +63,7 @@ func (s *split) exclude(number int, where func() string, flaws rowFlaws, content
 	t := x.byReason[reason]
 	t.merge(tally{1, where()})
 	x.byReason[reason] = t
-	x.rows.set(number)
+	x.rows.Add(number)
 	return true
 }
 

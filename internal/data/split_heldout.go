@@ -91,7 +91,7 @@ func (d *Data) rereadHeldOut(ctx context.Context, s Settings, visit func(*corpus
 			next = starts[slices.Index(c.sources, doc.file.source)]
 			known = true
 		}
-		if next, known = next+1, known && doc.Row.JSON() != ""; known && d.held.has(next-1) {
+		if next, known = next+1, known && doc.Row.JSON() != ""; known && d.held.Has(next-1) {
 			return visit(c, doc)
 		}
 		return nil

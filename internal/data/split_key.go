@@ -131,7 +131,7 @@ func (s *split) noteUnusedHoldoutBy() {
 // CountPrompts reads the training files of d again. It returns the number of rows that have a prompt, and
 // the number of groups that HoldoutByPrompt makes of them.
 func (d *Data) CountPrompts(ctx context.Context) (rows, distinct int, err error) {
-	if d.settings == nil || d.file.onlyText() {
+	if d.settings == nil || d.File.OnlyText() {
 		return 0, 0, nil
 	}
 	c, err := newCorpus(ctx, *d.settings, d.Tokenizer, nil)

@@ -66,9 +66,9 @@ func TestHoldoutByPrompt(t *testing.T) {
 				for i := range rows {
 					trained := false
 					for other := i % prompts; other < rows; other += prompts {
-						trained = trained || !d.held.has(other)
+						trained = trained || !d.held.Has(other)
 					}
-					if trained && d.held.has(i) {
+					if trained && d.held.Has(i) {
 						n++
 					}
 				}

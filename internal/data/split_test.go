@@ -12,10 +12,10 @@ func heldOutOf(t *testing.T, holdout float64, seed uint64, texts ...string) (map
 	err := c.split.choose(t.Context(), digestOf{})
 	held := map[string]bool{}
 	for i := range texts {
-		if was, ok := held[texts[i]]; ok && was != c.split.held.has(i) {
+		if was, ok := held[texts[i]]; ok && was != c.split.held.Has(i) {
 			t.Errorf("copies of %q are on both sides", texts[i])
 		}
-		held[texts[i]] = c.split.held.has(i)
+		held[texts[i]] = c.split.held.Has(i)
 	}
 	return held, err
 }

@@ -93,7 +93,7 @@ func TestRowsWithTheirOwnWordingStayWithDuplicates(t *testing.T) {
 	s.Holdout = 0.3
 	firstStage, _ := openLogged(t, s, o)
 	for i := range rows {
-		if held := both.held.has(i); both.held.has(rows+i) != held || firstStage.held.has(i) != held {
+		if held := both.held.Has(i); both.held.Has(rows+i) != held || firstStage.held.Has(i) != held {
 			t.Errorf("row %d is in another split than one of its copies", i)
 		}
 	}

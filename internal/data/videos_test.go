@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
@@ -33,7 +34,7 @@ func spellVideos(d *Data, ids []int32) string {
 	var b strings.Builder
 	for _, id := range ids {
 		if m, ok := d.Images.Find(id); ok {
-			b.WriteString(m.kind()[:1])
+			b.WriteString(m.Kind()[:1])
 		} else {
 			b.Write(d.Tokenizer.TokenBytes(id))
 		}
@@ -80,7 +81,7 @@ func TestVideoLayoutsGiveTheSameData(t *testing.T) {
 }
 
 // joiningEncoder encodes bytes, but has one token for " <" and one for ":<", as Qwen's tokenizers have.
-type joiningEncoder struct{ Encoder }
+type joiningEncoder struct{ pack.Encoder }
 
 var joinedTokens = []string{" <", ":<"}
 
@@ -106,9 +107,9 @@ func TestTimestampIsTokenizedWithTheTextBeforeIt(t *testing.T) {
 	const timestamp = "<0.2 seconds>"
 	p := padTokens{encoder: joiningEncoder{}}
 	for _, before := range []string{"", "See", "See ", "See:", "See:  ", "See.\n", "看 ", "a <"} {
-		got, want := p.appendTimestamp(p.encoder.Encode(nil, before), timestamp, noLoss), p.encoder.Encode(nil, before+timestamp)
+		got, want := p.appendTimestamp(p.encoder.Encode(nil, before), timestamp, pack.NoLoss), p.encoder.Encode(nil, before+timestamp)
 		for i := len(want) - len(timestamp); i < len(want); i++ {
-			want[i] |= noLoss
+			want[i] |= pack.NoLoss
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("after %q: got %v, want %v", before, got, want)

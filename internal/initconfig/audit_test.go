@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -34,7 +34,7 @@ type outcome struct {
 	fingerprint string
 	examples    int
 	first       string      // as data inspect shows it
-	packs       []data.Pack // of the first epoch
+	packs       []pack.Pack // of the first epoch
 }
 
 var shellWordPattern = regexp.MustCompile(`'[^']*'|\S+`)
@@ -68,8 +68,7 @@ func runInit(t *testing.T, o Options) (out outcome) {
 		out.fingerprint, out.examples = c.draft.Data.Fingerprint, c.draft.Data.Stats.Documents
 		out.first = strings.NewReplacer("<|im_start|>", "", `<|im_end|>\n`, "|", `\n`, " ", `\"`, `"`).Replace(firstExample(c.draft))
 		for i := range c.draft.Data.Train.Packs() {
-			pack := data.NewPack(c.draft.Data.Train.Length())
-			pack.End = make([]int32, len(pack.IDs))
+			pack := c.draft.Data.Train.NewPack()
 			c.draft.Data.Train.Read(0, i, pack)
 			out.packs = append(out.packs, pack)
 		}

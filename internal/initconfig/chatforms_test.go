@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -178,7 +178,7 @@ func plainForm(row, turn string) func(testChat) string {
 }
 
 // trainedPacks runs init on the chats, and its first command if it stops. It returns the tokens and targets.
-func trainedPacks(t *testing.T, name string, chats []testChat, write func(testChat) string) []data.Pack {
+func trainedPacks(t *testing.T, name string, chats []testChat, write func(testChat) string) []pack.Pack {
 	t.Helper()
 	var lines strings.Builder
 	for _, c := range chats {
@@ -211,7 +211,7 @@ func TestChatFormsGiveTheSameTokensAndMasks(t *testing.T) {
 		c.turns = c.turns[:2+r.IntN(len(c.turns)-1)] // any role may speak last
 		traces = append(traces, c)
 	}
-	check := func(name string, chats []testChat, want []data.Pack, write func(testChat) string) {
+	check := func(name string, chats []testChat, want []pack.Pack, write func(testChat) string) {
 		if got := trainedPacks(t, name, chats, write); got == nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: the tokens or masks differ from those of the standard form; the first row is\n%s", name, write(chats[0]))
 		}

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -30,7 +30,7 @@ func largestStep(t *testing.T, cfg config.Config) (steps, most int) {
 	must(t, err)
 	defer d.Close()
 	sequences, _ := cfg.Train.StepLimits()
-	sampler, err := data.NewSampler(d.Train, sequences)
+	sampler, err := pack.NewSampler(d.Train, sequences)
 	must(t, err)
 	steps, total := cfg.Train.StepsOver(d.Train), 0
 	for step := range steps {

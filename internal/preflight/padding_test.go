@@ -15,7 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/batch/balance"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/kernel/rowshape"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
@@ -113,7 +113,7 @@ func countLaunchedRows(t testing.TB, r *Report) (rows, tokens float64) {
 	stopOn(t, err)
 	defer d.Close()
 	sequences, limit := cfg.Train.StepLimits()
-	sampler, err := data.NewSampler(d.Train, sequences)
+	sampler, err := pack.NewSampler(d.Train, sequences)
 	stopOn(t, err)
 
 	tiny, _ := model.Builtin("tiny")
@@ -130,11 +130,11 @@ func countLaunchedRows(t testing.TB, r *Report) (rows, tokens float64) {
 	e, err := fsdp.NewEngine(plan, counter, fsdp.Comms{})
 	stopOn(t, err)
 
-	batch := data.NewPack(plan.Seqs * plan.SeqLen)
+	batch := pack.NewPack(plan.Seqs * plan.SeqLen)
 	batch.End = make([]int32, len(batch.IDs))
-	sequence := func(seq int) data.Pack {
+	sequence := func(seq int) pack.Pack {
 		part := func(all []int32) []int32 { return all[seq*plan.SeqLen:][:plan.SeqLen] }
-		return data.Pack{
+		return pack.Pack{
 			IDs: part(batch.IDs), Targets: part(batch.Targets), Start: part(batch.Start),
 			Pos: part(batch.Pos), End: part(batch.End),
 		}

@@ -15,9 +15,8 @@ import (
 var uncheckedStatements = []string{
 	"config/binding.go",
 	"internal/data/build.go",
-	"internal/data/prepare.go",
 	"internal/data/settings.go",
-	"internal/data/tokenfile.go",
+	"internal/data/pack/tokenfile.go",
 	"internal/data/tokenizer/encoder.go",
 	"fsdp/engine.go",
 	"fsdp/place.go",

@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/train/forgetting"
 )
@@ -19,11 +20,11 @@ type batch struct {
 }
 
 func newBatch(seqs, length int) batch {
-	return batch{fsdp.Batch(data.NewPack(seqs * length)), length}
+	return batch{fsdp.Batch(pack.NewPack(seqs * length)), length}
 }
 
 // newBatchOf returns a micro-batch of the plan that can hold the packs of set.
-func newBatchOf(set *data.Dataset, p *fsdp.Plan) (batch, error) {
+func newBatchOf(set *pack.Dataset, p *fsdp.Plan) (batch, error) {
 	b := newBatch(p.Seqs, set.Length())
 	if set.SharesPrefixes() {
 		if !p.SharePrefixes {
@@ -56,9 +57,9 @@ func (r *Run) planForData(env RankEnv) (err error) {
 }
 
 // pack returns sequence i in place.
-func (b batch) pack(i int) data.Pack {
+func (b batch) pack(i int) pack.Pack {
 	from, to := i*b.length, (i+1)*b.length
-	p := data.Pack{IDs: b.IDs[from:to], Targets: b.Targets[from:to], Start: b.Start[from:to], Pos: b.Pos[from:to]}
+	p := pack.Pack{IDs: b.IDs[from:to], Targets: b.Targets[from:to], Start: b.Start[from:to], Pos: b.Pos[from:to]}
 	if b.End != nil {
 		p.End = b.End[from:to]
 	}
@@ -66,7 +67,7 @@ func (b batch) pack(i int) data.Pack {
 }
 
 // read fills the first sequences with packs of set, and the rest with padding.
-func (b batch) read(set *data.Dataset, packs []data.PackRef) fsdp.Batch {
+func (b batch) read(set *pack.Dataset, packs []pack.PackRef) fsdp.Batch {
 	for i, ref := range packs {
 		set.Read(ref.Epoch, ref.Pack, b.pack(i))
 	}
@@ -78,13 +79,13 @@ func (b batch) read(set *data.Dataset, packs []data.PackRef) fsdp.Batch {
 
 // share returns this rank's part of micro-batch m, which may be empty. Ranks take turns, so
 // that the first micro-batches of all are the first packs.
-func share(p *fsdp.Plan, packs []data.PackRef, m int) []data.PackRef {
+func share(p *fsdp.Plan, packs []pack.PackRef, m int) []pack.PackRef {
 	at := (m*p.Mesh.Size() + p.Rank) * p.Seqs
 	return packs[min(at, len(packs)):min(at+p.Seqs, len(packs))]
 }
 
 // countTargets returns the targets and examples of packs.
-func countTargets(set *data.Dataset, packs []data.PackRef) (targets, examples int) {
+func countTargets(set *pack.Dataset, packs []pack.PackRef) (targets, examples int) {
 	for _, ref := range packs {
 		targets += set.Valid(ref.Epoch, ref.Pack)
 		examples += set.Examples(ref.Epoch, ref.Pack)
@@ -94,7 +95,7 @@ func countTargets(set *data.Dataset, packs []data.PackRef) (targets, examples in
 
 // StepsOver returns the number of steps of a run with these settings over set. Sequences of the
 // last epoch that do not fill a step get a padded one.
-func (s Settings) StepsOver(set *data.Dataset) int {
+func (s Settings) StepsOver(set *pack.Dataset) int {
 	switch batch := s.stepSequences(); {
 	case s.Steps > 0:
 		return s.Steps
@@ -142,7 +143,7 @@ func adviseEpochs(maxEpochs int) func(Work, *data.Data, *fsdp.Plan, bool, func(s
 }
 
 // warnOfFewSteps warns of epochs that leave a fine-tune few steps.
-func (s Settings) warnOfFewSteps(set *data.Dataset, ranks, maxEpochs int, log func(string, ...any)) {
+func (s Settings) warnOfFewSteps(set *pack.Dataset, ranks, maxEpochs int, log func(string, ...any)) {
 	steps, enough := s.StepsOver(set), minFineTuneSteps
 	if set.HasExamples() && s.Batch*set.Documents() <= smallStep*set.Packs() {
 		enough /= 2

@@ -7,7 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/batch/balance"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/decode"
 )
@@ -15,7 +15,7 @@ import (
 // dealer rearranges the examples of a step's packs, so that the ranks have about equal work.
 // Every rank knows all lengths, so nothing is sent.
 type dealer struct {
-	set      *data.Dataset
+	set      *pack.Dataset
 	grid     balance.Grid
 	rank     int
 	stepSize int  // in packs
@@ -23,7 +23,7 @@ type dealer struct {
 }
 
 // newDealer returns nil if the packs of a training set run as they are.
-func newDealer(s Settings, set *data.Dataset, p *fsdp.Plan) *dealer {
+func newDealer(s Settings, set *pack.Dataset, p *fsdp.Plan) *dealer {
 	ranks := p.Mesh.Size()
 	limited := s.MaxExamplesPerStep > 0
 	if !set.HasExamples() || !limited && (ranks == 1 || !p.SkipPadding) {
@@ -37,7 +37,7 @@ func newDealer(s Settings, set *data.Dataset, p *fsdp.Plan) *dealer {
 }
 
 // arrange returns the layout of the step that has these packs.
-func (d *dealer) arrange(refs []data.PackRef) balance.Layout {
+func (d *dealer) arrange(refs []pack.PackRef) balance.Layout {
 	packs := make([]packed.Sequence, len(refs))
 	for i, ref := range refs {
 		packs[i] = d.set.PackExamples(ref.Epoch, ref.Pack)
@@ -65,7 +65,7 @@ func (d *dealer) read(b batch, l balance.Layout, m int, loss packLoss) fsdp.Batc
 
 // upcoming reads this rank's micro-batches into b, from micro-batch m of l on, and yields their token ids.
 // packsAfter returns the packs of the step that many after l's, or none at the end.
-func (d *dealer) upcoming(b batch, l balance.Layout, m int, packsAfter func(steps int) []data.PackRef) iter.Seq[[]int32] {
+func (d *dealer) upcoming(b batch, l balance.Layout, m int, packsAfter func(steps int) []pack.PackRef) iter.Seq[[]int32] {
 	return func(yield func([]int32) bool) {
 		for steps := 1; ; steps++ {
 			for ; m < d.grid.UsedMicroBatches(l); m++ {
@@ -88,13 +88,13 @@ func (d *dealer) upcoming(b batch, l balance.Layout, m int, packsAfter func(step
 
 // forward runs the forward pass on the micro-batches of the first epoch's steps. After each it calls visit
 // with the number of packs that it completes. It is collective.
-func (d *dealer) forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, loss packLoss, visit func(packs int)) error {
+func (d *dealer) forward(ctx context.Context, e *fsdp.Engine, set *pack.Dataset, loss packLoss, visit func(packs int)) error {
 	b, err := newBatchOf(set, e.Plan)
 	if err != nil {
 		return err
 	}
 	all := firstPacks(set, 0)
-	packsOf := func(step int) []data.PackRef {
+	packsOf := func(step int) []pack.PackRef {
 		return all[min(step*d.stepSize, len(all)):min((step+1)*d.stepSize, len(all))]
 	}
 	for step := 0; step*d.stepSize < len(all); step++ {
@@ -105,7 +105,7 @@ func (d *dealer) forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset,
 			if err := decode.Canceled(ctx, e); err != nil {
 				return err
 			}
-			imagefeed.Announce(e, d.upcoming(b, layout, m, func(ahead int) []data.PackRef { return packsOf(step + ahead) }))
+			imagefeed.Announce(e, d.upcoming(b, layout, m, func(ahead int) []pack.PackRef { return packsOf(step + ahead) }))
 			if err := e.Evaluate(d.read(b, layout, m, loss)); err != nil {
 				return err
 			}

@@ -3,7 +3,7 @@ package train
 import (
 	"errors"
 
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // StepLimits returns how many sequences of a step hold data, and the most examples in each, which is 0
@@ -26,12 +26,12 @@ func (s Settings) stepSequences() int {
 func (s Settings) padsSteps() bool { return s.ExamplesPerStep > 0 || s.MaxExamplesPerStep > 0 }
 
 // padsLastStep reports whether the sequences that do not fill the last step are trained too.
-func (s Settings) padsLastStep(set *data.Dataset) bool {
+func (s Settings) padsLastStep(set *pack.Dataset) bool {
 	return !s.DropsLastBatch || set.SharesPrefixes() || s.MaxExamplesPerStep > 0
 }
 
 // limitSteps applies MaxExamplesPerStep to a training set. Held-out sets stay full.
-func (s Settings) limitSteps(set *data.Dataset) error {
+func (s Settings) limitSteps(set *pack.Dataset) error {
 	_, limit := s.StepLimits()
 	if limit == 0 {
 		return nil
@@ -45,7 +45,7 @@ func (s Settings) limitSteps(set *data.Dataset) error {
 
 // stepTokens returns the positions that a step counts. With MaxExamplesPerStep most may
 // be padding, which would overstate the throughput, so that is left out.
-func (s Settings) stepTokens(set *data.Dataset, packs []data.PackRef) int64 {
+func (s Settings) stepTokens(set *pack.Dataset, packs []pack.PackRef) int64 {
 	if s.MaxExamplesPerStep == 0 {
 		return int64(len(packs) * set.Length())
 	}
@@ -53,7 +53,7 @@ func (s Settings) stepTokens(set *data.Dataset, packs []data.PackRef) int64 {
 }
 
 // filledTokens returns the positions of packs that are not padding.
-func filledTokens(set *data.Dataset, packs []data.PackRef) (n int64) {
+func filledTokens(set *pack.Dataset, packs []pack.PackRef) (n int64) {
 	if !set.HasExamples() {
 		return int64(len(packs) * set.Length())
 	}

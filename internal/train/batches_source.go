@@ -7,7 +7,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/batch/balance"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
 
@@ -31,17 +31,17 @@ type stepSize struct{ microBatches, terms int }
 type datasetSource struct {
 	packLoss
 	job          *Job
-	sampler      *data.Sampler
+	sampler      *pack.Sampler
 	buffer       batch
 	microBatches int
 	dealer       *dealer // may be nil
 
 	tokenFLOPs, targetFLOPs float64 // the coefficients of Plan.ModelFLOPs, which allocates
 
-	nextSampler *data.Sampler // for upcoming; nil without images
+	nextSampler *pack.Sampler // for upcoming; nil without images
 
 	step              int
-	packs             []data.PackRef // of the step, over all ranks
+	packs             []pack.PackRef // of the step, over all ranks
 	targets, examples int            // in packs
 	layout            balance.Layout // of packs, with a dealer
 }
@@ -56,7 +56,7 @@ func newDatasetSource(j *Job, loss packLoss) (d *datasetSource, err error) {
 		packLoss: loss, job: j, microBatches: sequences / p.Seqs / ranks,
 		tokenFLOPs: p.ModelFLOPs(1, 0), targetFLOPs: p.ModelFLOPs(0, 1),
 	}
-	if d.sampler, err = data.NewSampler(j.Train, j.Settings.stepSequences()); err != nil {
+	if d.sampler, err = pack.NewSampler(j.Train, j.Settings.stepSequences()); err != nil {
 		return nil, err
 	}
 	if w, ok := loss.(interface {
@@ -66,14 +66,14 @@ func newDatasetSource(j *Job, loss packLoss) (d *datasetSource, err error) {
 	}
 	d.dealer = newDealer(j.Settings, j.Train, p)
 	if p.Images.MaxTokens > 0 { // the other call reports the error
-		d.nextSampler, _ = data.NewSampler(j.Train, j.Settings.stepSequences())
+		d.nextSampler, _ = pack.NewSampler(j.Train, j.Settings.stepSequences())
 	}
 	d.buffer, err = newBatchOf(j.Train, p)
 	return d, err
 }
 
 // packsOf returns the packs of a step, without those beyond the last epoch.
-func (d *datasetSource) packsOf(sampler *data.Sampler, step int) []data.PackRef {
+func (d *datasetSource) packsOf(sampler *pack.Sampler, step int) []pack.PackRef {
 	s, set := &d.job.Settings, d.job.Train
 	packs := sampler.Step(step)
 	if s.Steps == 0 && s.padsLastStep(set) {

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -165,7 +166,7 @@ func (r *Run) checkData(ctx context.Context, log func(string, ...any)) error {
 	if err != nil {
 		return err
 	}
-	if _, err := data.NewSampler(r.Data.Train, w.Train.Batch); err != nil && !w.Train.Generates() {
+	if _, err := pack.NewSampler(r.Data.Train, w.Train.Batch); err != nil && !w.Train.Generates() {
 		return err
 	}
 	r.thinking = findThinking(w.Data, r.Data)

@@ -83,8 +83,7 @@ func countThinkBlocks(rows data.Settings, d *data.Data) (filled, empty int) {
 	if template, err := chat.LoadFrom(rows.ChatTemplate, tok.Dir()); err != nil || !template.SwitchesThinking() {
 		return 0, 0 // chats have reported any error
 	}
-	pack := data.NewPack(set.Length())
-	pack.End = make([]int32, len(pack.IDs)) // shared prefixes need it
+	pack := set.NewPack()
 	var text []byte
 	blocks := 0
 	for i := range min(set.Packs(), thinkingPacks) {

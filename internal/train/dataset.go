@@ -7,7 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
@@ -19,9 +19,9 @@ type packLoss interface {
 	// terms returns the number of terms in packs with that many targets and examples.
 	terms(targets, examples int) int
 	// begin starts a step or an evaluation of these packs, over all ranks.
-	begin(packs []data.PackRef, terms int)
+	begin(packs []pack.PackRef, terms int)
 	// batch starts a micro-batch. Its first sequences are packs, and the rest are padding.
-	batch(packs []data.PackRef)
+	batch(packs []pack.PackRef)
 	// place adds examples to the micro-batch, from that row on.
 	place(examples packed.Sequence, row int)
 	fsdp.StepLoss
@@ -34,8 +34,8 @@ type packLoss interface {
 // datasetTrainer is the trainer of every objective that reads a stored dataset.
 type datasetTrainer struct {
 	engine  *fsdp.Engine
-	heldOut *data.Dataset
-	newLoss func(*data.Dataset) packLoss
+	heldOut *pack.Dataset
+	newLoss func(*pack.Dataset) packLoss
 
 	spans [][]lossSpan // by sequence of a periodic evaluation
 	terms []float64    // by span
@@ -50,7 +50,7 @@ type lossSpan struct {
 // newDatasetTrainer divides the sequences of a periodic evaluation, and counts the loss's terms in each
 // span. A span is a whole sequence or, with train.examples_per_step, a reply: that setting can
 // put all held-out examples into one sequence, which would give no standard error.
-func newDatasetTrainer(s Settings, e *fsdp.Engine, set *data.Dataset, newLoss func(*data.Dataset) packLoss) *datasetTrainer {
+func newDatasetTrainer(s Settings, e *fsdp.Engine, set *pack.Dataset, newLoss func(*pack.Dataset) packLoss) *datasetTrainer {
 	packs, loss := firstPacks(set, s.EvalPacks), newLoss(set)
 	t := &datasetTrainer{engine: e, heldOut: set, newLoss: newLoss, spans: make([][]lossSpan, len(packs))}
 	for i, ref := range packs {
@@ -61,8 +61,7 @@ func newDatasetTrainer(s Settings, e *fsdp.Engine, set *data.Dataset, newLoss fu
 			add(0, set.Length(), loss.terms(countTargets(set, packs[i:i+1])))
 			continue
 		}
-		p := data.NewPack(set.Length())
-		p.End = make([]int32, set.Length())
+		p := set.NewPack()
 		set.Read(ref.Epoch, ref.Pack, p)
 		for from, to := 0, 0; from < len(p.Targets); from = to + 1 {
 			for to = from; to < len(p.Targets) && p.Targets[to] >= 0; {
@@ -92,7 +91,7 @@ func (t *datasetTrainer) evaluate(ctx context.Context, _, n int, losses []float6
 	}
 	bySpan, masked := t.newLoss(set), make([]float32, set.Length()) // a sequence's losses, 0 outside one span
 	bySpan.begin(firstPacks(set, len(t.spans)), int(total(t.terms)))
-	return evaluate(ctx, t.engine, set, n, t.newLoss(set), func(own []data.PackRef, rows []float32) {
+	return evaluate(ctx, t.engine, set, n, t.newLoss(set), func(own []pack.PackRef, rows []float32) {
 		for i, ref := range own {
 			if ref.Pack >= len(t.spans) {
 				continue
@@ -110,7 +109,7 @@ func (t *datasetTrainer) evaluate(ctx context.Context, _, n int, losses []float6
 // upcoming yields the token ids of micro-batch m of the current step, and of the later ones. It overwrites d.buffer.
 func (d *datasetSource) upcoming(m int) iter.Seq[[]int32] {
 	if d.dealer != nil {
-		return d.dealer.upcoming(d.buffer, d.layout, m, func(ahead int) []data.PackRef { return d.packsOf(d.nextSampler, d.step+ahead) })
+		return d.dealer.upcoming(d.buffer, d.layout, m, func(ahead int) []pack.PackRef { return d.packsOf(d.nextSampler, d.step+ahead) })
 	}
 	return imagefeed.Batches(m, math.MaxInt, func(m int) []int32 {
 		packs := d.packsOf(d.nextSampler, d.step+m/d.microBatches)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/train/preference"
@@ -44,7 +45,7 @@ var dpoObjective = objective{
 	advise:  adviseDPO,
 	columns: func(Settings) []string { return lossColumns(dpoMetrics[:]...) },
 	start: func(r *Run) trainer {
-		return newDatasetTrainer(r.Work.Train, r.Engine, r.Data.HeldOut, func(set *data.Dataset) packLoss {
+		return newDatasetTrainer(r.Work.Train, r.Engine, r.Data.HeldOut, func(set *pack.Dataset) packLoss {
 			return &dpoLoss{DPO: r.Work.Train.DPO, set: set, reference: r.reference.of(set)}
 		})
 	},
@@ -105,15 +106,15 @@ var dpoMetrics = [...]string{chosenMetric, rejectedMetric, marginMetric, accurac
 // plus an optional supervised loss on the chosen answers. Its terms are pairs.
 type dpoLoss struct {
 	DPO
-	set       *data.Dataset
-	reference []float32 // the chosen and the rejected answer's log-probability, by data.Pair.Index; nil: zeros
+	set       *pack.Dataset
+	reference []float32 // the chosen and the rejected answer's log-probability, by pack.Pair.Index; nil: zeros
 
 	numPairs, chosenTargets int     // of the step or evaluation
 	sftScale                float64 // multiplies a chosen answer's summed cross-entropy
 	sums                    [numSums]float64
 	metrics                 record.Metrics // reused by each step
 
-	pairs []data.Pair // of the micro-batch, with positions in its rows
+	pairs []pack.Pair // of the micro-batch, with positions in its rows
 }
 
 // The indices of dpoLoss.sums.
@@ -128,7 +129,7 @@ const (
 
 func (*dpoLoss) terms(_, pairs int) int { return pairs }
 
-func (l *dpoLoss) begin(packs []data.PackRef, pairs int) {
+func (l *dpoLoss) begin(packs []pack.PackRef, pairs int) {
 	l.numPairs = pairs
 	l.chosenTargets = 0
 	l.sums = [numSums]float64{}
@@ -142,7 +143,7 @@ func (l *dpoLoss) begin(packs []data.PackRef, pairs int) {
 	l.sftScale = l.SFTWeight * float64(pairs) / float64(l.chosenTargets)
 }
 
-func (l *dpoLoss) batch(packs []data.PackRef) {
+func (l *dpoLoss) batch(packs []pack.PackRef) {
 	l.pairs = l.pairs[:0]
 	for seq, ref := range packs {
 		first := len(l.pairs)
@@ -167,7 +168,7 @@ func (l *dpoLoss) place(examples packed.Sequence, row int) {
 
 // pairLogProbs returns the log-probabilities of the chosen and the rejected answer. They are
 // rounded as the reference's are, so that unchanged weights give rewards of exactly zero.
-func pairLogProbs(p data.Pair, losses []float32) [2]float32 {
+func pairLogProbs(p pack.Pair, losses []float32) [2]float32 {
 	return [2]float32{float32(-fsdp.TotalLoss(losses[p.Start:p.Branch])), float32(-fsdp.TotalLoss(losses[p.Branch:p.End]))}
 }
 
@@ -179,7 +180,7 @@ type pairTerms struct {
 	weights  [2]float64 // the derivative of loss by the cross-entropy of each of the answer's rows
 }
 
-func (l *dpoLoss) termsOf(p data.Pair, losses []float32) pairTerms {
+func (l *dpoLoss) termsOf(p pack.Pair, losses []float32) pairTerms {
 	kind := preference.Of(l.LossType)
 	t := pairTerms{logProbs: pairLogProbs(p, losses)}
 	lengths := [2]float64{1, 1}

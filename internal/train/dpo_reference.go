@@ -8,12 +8,13 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // reference has the log-probabilities of preference pairs under the initial weights. A run
 // without a reference pass has a nil one.
 type reference struct {
-	train, heldOut *data.Dataset
+	train, heldOut *pack.Dataset
 	logProbs       []float32 // see Run.Reference
 	ready          bool      // logProbs has been computed or restored
 }
@@ -23,7 +24,7 @@ func newReference(d *data.Data) *reference {
 }
 
 // of returns the part of logProbs that belongs to the training or the held-out set.
-func (ref *reference) of(set *data.Dataset) []float32 {
+func (ref *reference) of(set *pack.Dataset) []float32 {
 	if ref == nil {
 		return nil
 	} else if set == ref.train {
@@ -75,7 +76,7 @@ func (ref *reference) compute(ctx context.Context, e *fsdp.Engine, steps *dealer
 	done := 0
 	all := train.Packs() + heldOut.Packs()
 	counts := sums[2*pairs:]
-	for i, set := range []*data.Dataset{train, heldOut} {
+	for i, set := range []*pack.Dataset{train, heldOut} {
 		l, first := &dpoLoss{set: set}, i*train.Documents()
 		visit := func(packs int) {
 			for _, p := range l.pairs {
@@ -94,7 +95,7 @@ func (ref *reference) compute(ctx context.Context, e *fsdp.Engine, steps *dealer
 		if set == train && steps != nil {
 			err = steps.forward(ctx, e, set, l, visit)
 		} else {
-			err = forward(ctx, e, set, firstPacks(set, 0), l, func(_ []data.PackRef, packs int) { visit(packs) })
+			err = forward(ctx, e, set, firstPacks(set, 0), l, func(_ []pack.PackRef, packs int) { visit(packs) })
 		}
 		if err != nil {
 			return err

@@ -14,6 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/episode"
@@ -241,7 +242,7 @@ func TestEpisodeTrainsTokensAsSampled(t *testing.T) {
 	scriptTokens(r, func(q decode.Request, turn int) []int32 { return turns[max(turn, int(q.Seed%2))] })
 	_, err := r.Train(t.Context(), &seen{})
 	noError(t, err)
-	targets := slices.DeleteFunc(slices.Clone(grpoOf(r).MicroBatch(0).Targets), func(id int32) bool { return id == data.Masked })
+	targets := slices.DeleteFunc(slices.Clone(grpoOf(r).MicroBatch(0).Targets), func(id int32) bool { return id == pack.Masked })
 	if !strings.Contains(fmt.Sprint(targets), strings.Trim(fmt.Sprint(turns[0]), "[]")) || len(tok.Encode(nil, "\n\n")) != 1 {
 		t.Errorf("the targets are %v, want them to have %v", targets, turns[0])
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
@@ -40,12 +40,12 @@ type Evaluation struct {
 //
 // Of preference pairs, the loss is that of the chosen answers' tokens. There is no
 // reference model here, so the rewards are the log-probabilities; see Run.Evaluate.
-func Evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs int) (Evaluation, error) {
+func Evaluate(ctx context.Context, e *fsdp.Engine, set *pack.Dataset, packs int) (Evaluation, error) {
 	return evaluateTokens(ctx, e, set, packs, nil)
 }
 
 // evaluateTokens is Evaluate with the visit of evaluate.
-func evaluateTokens(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs int, visit func([]data.PackRef, []float32)) (Evaluation, error) {
+func evaluateTokens(ctx context.Context, e *fsdp.Engine, set *pack.Dataset, packs int, visit func([]pack.PackRef, []float32)) (Evaluation, error) {
 	if !set.HasPairs() {
 		return evaluate(ctx, e, set, packs, supervised{set: set}, visit)
 	}
@@ -65,13 +65,13 @@ func (r *Run) Evaluate(ctx context.Context, packs int) (Evaluation, error) {
 
 // evaluate is Evaluate for any loss on set. visit, unless it is nil, receives
 // each of this rank's micro-batches with its rows' losses.
-func evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, n int, loss packLoss, visit func([]data.PackRef, []float32)) (Evaluation, error) {
+func evaluate(ctx context.Context, e *fsdp.Engine, set *pack.Dataset, n int, loss packLoss, visit func([]pack.PackRef, []float32)) (Evaluation, error) {
 	packs := firstPacks(set, n)
 	terms := loss.terms(countTargets(set, packs))
 	loss.begin(packs, terms)
 	var sum float64
 	sources := make(sourceSums, 2*set.Sources())
-	err := forward(ctx, e, set, packs, loss, func(own []data.PackRef, _ int) {
+	err := forward(ctx, e, set, packs, loss, func(own []pack.PackRef, _ int) {
 		sources.add(set, own, e.Losses())
 		if sum += loss.Add(e.Losses()); visit != nil {
 			visit(own, e.Losses())
@@ -92,15 +92,15 @@ func evaluate(ctx context.Context, e *fsdp.Engine, set *data.Dataset, n int, los
 }
 
 // firstPacks returns the first n packs of epoch 0, or all if n is 0.
-func firstPacks(set *data.Dataset, n int) (packs []data.PackRef) {
+func firstPacks(set *pack.Dataset, n int) (packs []pack.PackRef) {
 	for i := range min(cmp.Or(n, set.Packs()), set.Packs()) {
-		packs = append(packs, data.PackRef{Pack: i})
+		packs = append(packs, pack.PackRef{Pack: i})
 	}
 	return packs
 }
 
 // bitsPerByte converts the summed loss of some packs. It is NaN unless they are all of set.
-func bitsPerByte(nats float64, set *data.Dataset, packs int) float64 {
+func bitsPerByte(nats float64, set *pack.Dataset, packs int) float64 {
 	if packs < set.Packs() {
 		return math.NaN()
 	}
@@ -109,7 +109,7 @@ func bitsPerByte(nats float64, set *data.Dataset, packs int) float64 {
 
 // forward runs the forward pass on this rank's share of packs. After each micro-batch it calls
 // visit with this rank's packs and the number of packs that all ranks ran.
-func forward(ctx context.Context, e *fsdp.Engine, set *data.Dataset, packs []data.PackRef, loss packLoss, visit func(own []data.PackRef, packs int)) error {
+func forward(ctx context.Context, e *fsdp.Engine, set *pack.Dataset, packs []pack.PackRef, loss packLoss, visit func(own []pack.PackRef, packs int)) error {
 	b, err := newBatchOf(set, e.Plan)
 	if err != nil {
 		return err

@@ -2,7 +2,7 @@ package train
 
 import (
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // SourceLoss is the part of an evaluation that comes from one of data.sources.
@@ -15,7 +15,7 @@ type SourceLoss struct {
 type sourceSums []float64
 
 // add counts the rows' losses of one micro-batch.
-func (s sourceSums) add(set *data.Dataset, packs []data.PackRef, losses []float32) {
+func (s sourceSums) add(set *pack.Dataset, packs []pack.PackRef, losses []float32) {
 	if len(s) == 0 {
 		return
 	}

@@ -5,7 +5,7 @@ import (
 	"math"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
 
@@ -20,7 +20,7 @@ func (s *Summary) add(r record.StepReport) {
 
 // backfill estimates the counts that a checkpoint of an earlier release lacks. Such a
 // release ran the head on every token.
-func (s *Summary) backfill(set *data.Dataset, p *fsdp.Plan) {
+func (s *Summary) backfill(set *pack.Dataset, p *fsdp.Plan) {
 	if s.FLOPs > 0 {
 		return
 	}

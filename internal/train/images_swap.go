@@ -5,7 +5,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
@@ -60,7 +60,7 @@ func (r *Run) lossWithImages(ctx context.Context, table imagefeed.Table, groups 
 	r.Engine.SetImages(source)
 	ev, err := imagefeed.Guard(source, r.Engine, func() (Evaluation, error) {
 		return evaluateTokens(ctx, r.Engine, r.Data.HeldOut, r.Work.Train.EvalPacks,
-			func(own []data.PackRef, losses []float32) { groups.Add(sums, own, losses) })
+			func(own []pack.PackRef, losses []float32) { groups.Add(sums, own, losses) })
 	})
 	return ev.Loss, err
 }

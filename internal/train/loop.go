@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
@@ -57,8 +57,8 @@ type Job struct {
 	Settings Settings
 	Engine   *fsdp.Engine
 	Device   device.Device // the engine's
-	Train    *data.Dataset
-	HeldOut  *data.Dataset
+	Train    *pack.Dataset
+	HeldOut  *pack.Dataset
 	Report   Reporter
 
 	trace *trace // nil: none

@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testdevice"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
@@ -245,7 +246,7 @@ func TestANaNThatOneSequenceMeetsIsLocatedInItsMicroBatch(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := open(t, w)
-	sampler, err := data.NewSampler(r.Data.Train, 4)
+	sampler, err := pack.NewSampler(r.Data.Train, 4)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/kernel/nf4"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
@@ -130,7 +131,7 @@ func (c *peftCase) stepper(t *testing.T, clip float64) (s *fsdp.Stepper, targets
 		for i := range rows {
 			b.Pos[i] = int32(i % c.Length)
 			if (i+1)%c.Length == 0 {
-				b.Targets[i] = data.Masked
+				b.Targets[i] = pack.Masked
 			}
 		}
 		return b

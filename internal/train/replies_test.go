@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
@@ -50,7 +51,7 @@ func checkReplyGradients(t *testing.T, config, kind string, chats []hubmodel.Cha
 	w.Train.Batch = 1
 	w.Train.MicroBatch = 1
 	w.Train.Weights = "fresh"
-	dataset := func() *data.Dataset {
+	dataset := func() *pack.Dataset {
 		w.Train.Batch = 1
 		r, err := Check(t.Context(), w, RankEnv{}, device.Info{}, nil)
 		noError(t, err)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
@@ -40,14 +41,14 @@ func (s Settings) checkSFT(selected bool) []error {
 // supervised is the mean next-token cross-entropy of the targets.
 type supervised struct {
 	fsdp.CrossEntropy
-	set *data.Dataset
+	set *pack.Dataset
 }
 
-func newSupervised(set *data.Dataset) packLoss { return supervised{set: set} }
+func newSupervised(set *pack.Dataset) packLoss { return supervised{set: set} }
 
 func (supervised) terms(targets, _ int) int                       { return targets }
-func (supervised) begin([]data.PackRef, int)                      {}
-func (supervised) batch([]data.PackRef)                           {}
+func (supervised) begin([]pack.PackRef, int)                      {}
+func (supervised) batch([]pack.PackRef)                           {}
 func (supervised) place(packed.Sequence, int)                     {}
 func (supervised) describe(r record.StepReport) record.StepReport { return r }
 
@@ -78,7 +79,7 @@ func newExampleMeansSource(j *Job) (batchSource, error) {
 
 func (*exampleMeans) terms(_, examples int) int { return examples }
 
-func (l *exampleMeans) begin(packs []data.PackRef, terms int) {
+func (l *exampleMeans) begin(packs []pack.PackRef, terms int) {
 	pieces := 0
 	for _, ref := range packs {
 		pieces += len(l.set.PackExamples(ref.Epoch, ref.Pack))
@@ -86,7 +87,7 @@ func (l *exampleMeans) begin(packs []data.PackRef, terms int) {
 	l.scale = float32(max(terms, 1)) / float32(max(pieces, 1))
 }
 
-func (l *exampleMeans) batch(packs []data.PackRef) {
+func (l *exampleMeans) batch(packs []pack.PackRef) {
 	l.spans = l.spans[:0]
 	for seq, ref := range packs {
 		l.place(l.set.PackExamples(ref.Epoch, ref.Pack), seq*l.set.Length())
@@ -105,7 +106,7 @@ func (l *exampleMeans) weigh(_, weights []float32) {
 	for _, span := range l.spans {
 		targets := 0
 		for _, target := range l.targets[span[0]:span[1]] {
-			if target != data.Masked {
+			if target != pack.Masked {
 				targets++
 			}
 		}

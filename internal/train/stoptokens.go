@@ -7,8 +7,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
-	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -142,10 +142,9 @@ func (r *Run) untrainedTokens(log func(string, ...any)) (ids []int32) {
 }
 
 // usedTokens reports, by token, whether it is an input that a loss depends on, and whether it is a target.
-func usedTokens(set *data.Dataset, vocab int) (read, predicted []bool) {
+func usedTokens(set *pack.Dataset, vocab int) (read, predicted []bool) {
 	read, predicted = make([]bool, vocab), make([]bool, vocab)
-	pack := data.NewPack(set.Length())
-	pack.End = make([]int32, len(pack.IDs)) // shared prefixes need it
+	pack := set.NewPack()
 	for i := range set.Packs() {
 		set.Read(0, i, pack)
 		padding := true

@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
@@ -43,8 +44,8 @@ type tokenizedPair struct {
 }
 
 // tokenizedPairs reads the pairs back from the packs, in the order of the rows.
-func tokenizedPairs(set *data.Dataset) []tokenizedPair {
-	all, p := make([]tokenizedPair, set.Documents()), data.NewPack(set.Length())
+func tokenizedPairs(set *pack.Dataset) []tokenizedPair {
+	all, p := make([]tokenizedPair, set.Documents()), pack.NewPack(set.Length())
 	p.End = make([]int32, set.Length())
 	for pack := range set.Packs() {
 		set.Read(0, pack, p)

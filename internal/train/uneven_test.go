@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -141,7 +141,7 @@ func off(x, want float64) float64 {
 func without(t *testing.T, w Work, ranks int) (some, all, packs int) {
 	t.Helper()
 	r := open(t, w)
-	s, err := data.NewSampler(r.Data.Train, w.Train.Batch)
+	s, err := pack.NewSampler(r.Data.Train, w.Train.Batch)
 	if err != nil {
 		t.Fatal(err)
 	}

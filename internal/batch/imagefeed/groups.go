@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // Groups assigns each target in some packs to one of the images before it, so that the questions about an
@@ -13,17 +14,16 @@ type Groups struct {
 	Images  []data.Image // in the packs, without one that nearly all targets follow
 	Targets []int        // by group
 
-	set     *data.Dataset
+	set     *pack.Dataset
 	table   *data.ImageTable
-	pack    data.Pack
+	pack    pack.Pack
 	follows map[int32]int // targets, by the first id of an image before them
 	group   map[int32]int // by first id
 }
 
 // NewGroups reads the first epoch's packs of a held-out set.
-func NewGroups(set *data.Dataset, packs []data.PackRef, table *data.ImageTable) *Groups {
-	g := &Groups{set: set, table: table, pack: data.NewPack(set.Length()), follows: map[int32]int{}, group: map[int32]int{}}
-	g.pack.End = make([]int32, set.Length()) // shared prefixes need it
+func NewGroups(set *pack.Dataset, packs []pack.PackRef, table *data.ImageTable) *Groups {
+	g := &Groups{set: set, table: table, pack: set.NewPack(), follows: map[int32]int{}, group: map[int32]int{}}
 	total := 0
 	g.eachTarget(packs, func(_ int, images []data.Image) {
 		total++
@@ -55,18 +55,18 @@ func (g *Groups) rarest(images []data.Image) int32 {
 }
 
 // Add adds the losses of a micro-batch's rows to their groups' sums.
-func (g *Groups) Add(sums []float64, packs []data.PackRef, losses []float32) {
+func (g *Groups) Add(sums []float64, packs []pack.PackRef, losses []float32) {
 	g.eachTarget(packs, func(row int, images []data.Image) { sums[g.group[g.rarest(images)]] += float64(losses[row]) })
 }
 
 // eachTarget visits the rows that have a target after an image. Those of rejected answers do not count.
-func (g *Groups) eachTarget(packs []data.PackRef, visit func(row int, images []data.Image)) {
+func (g *Groups) eachTarget(packs []pack.PackRef, visit func(row int, images []data.Image)) {
 	for seq, ref := range packs {
 		g.set.Read(ref.Epoch, ref.Pack, g.pack)
 		if g.set.HasPairs() {
 			for _, p := range g.set.AppendPairs(nil, ref.Epoch, ref.Pack) {
 				for row := p.Branch; row < p.End; row++ {
-					g.pack.Targets[row] = data.Masked
+					g.pack.Targets[row] = pack.Masked
 				}
 			}
 		}
@@ -78,7 +78,7 @@ func (g *Groups) eachTarget(packs []data.PackRef, visit func(row int, images []d
 			if m, ok := g.table.Find(id); ok && id == m.FirstID {
 				images, depths = append(images, m), append(depths, g.pack.Pos[row])
 			}
-			if len(images) > 0 && g.pack.Targets[row] != data.Masked {
+			if len(images) > 0 && g.pack.Targets[row] != pack.Masked {
 				visit(seq*len(g.pack.IDs)+row, images)
 			}
 		}

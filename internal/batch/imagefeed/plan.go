@@ -80,8 +80,7 @@ func Measure(src model.Source, d *data.Data) fsdp.Images {
 			count(p.PromptIDs)
 		}
 	} else {
-		pack, packs := data.NewPack(d.Train.Length()), min(d.Train.Packs(), sampledPacks)
-		pack.End = make([]int32, len(pack.IDs)) // shared prefixes need it
+		pack, packs := d.Train.NewPack(), min(d.Train.Packs(), sampledPacks)
 		for i := range packs {
 			d.Train.Read(0, i*d.Train.Packs()/packs, pack)
 			count(pack.IDs)

@@ -56,8 +56,7 @@ func HasTrainingImages(d *data.Data, vocab int) bool {
 		}
 		return false
 	}
-	pack := data.NewPack(d.Train.Length())
-	pack.End = make([]int32, len(pack.IDs)) // shared prefixes need it
+	pack := d.Train.NewPack()
 	for i := range d.Train.Packs() {
 		d.Train.Read(0, i, pack)
 		if slices.ContainsFunc(pack.IDs, isImage) {

@@ -10,7 +10,7 @@ type Example struct {
 	Shared   int      `json:",omitempty"` // the leading rows that the previous example of its sequence supplies
 	Prefixes []Prefix `json:",omitempty"` // that it may share, the shortest first
 
-	// ImageRows of the rows belong to images, which end before row ImageEnd. See Dataset.FindImages in package data.
+	// ImageRows of the rows belong to images, which end before row ImageEnd. See Dataset.FindImages in package pack.
 	ImageRows, ImageEnd int `json:",omitempty"`
 }
 

@@ -107,8 +107,7 @@ func addedTargets(d *data.Data) map[int32]bool {
 		}
 		return found
 	}
-	pack := data.NewPack(d.Train.Length())
-	pack.End = make([]int32, len(pack.IDs)) // shared prefixes need it
+	pack := d.Train.NewPack()
 	for i := 0; i < d.Train.Packs() && scanned < maxScannedTokens; i++ {
 		d.Train.Read(0, i, pack)
 		scan(pack.Targets)

@@ -10,7 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
@@ -27,7 +27,7 @@ func (c candidate) length() int { return len(c.prompt) + len(c.choice) - 1 - c.s
 
 // write stores a sequence as prefix trees whose only targets are the choices. p.End may be
 // nil if nothing is shared.
-func write(p data.Pack, sequence []candidate) {
+func write(p pack.Pack, sequence []candidate) {
 	w := rowtree.Writer{Start: p.Start, Pos: p.Pos}
 	for _, c := range sequence {
 		if c.shared == 0 {
@@ -110,7 +110,7 @@ func (t *Task) choose(ctx context.Context, g *group) []reply {
 // choiceLosses returns the negative log-likelihood of each example's choices.
 func (t *Task) choiceLosses(ctx context.Context, g *group) [][]float64 {
 	seqs, seqLen := g.Plan.Seqs, g.Plan.SeqLen
-	batch, maxDepth := data.NewPack(seqs*seqLen), 0
+	batch, maxDepth := pack.NewPack(seqs*seqLen), 0
 	if g.Plan.SharePrefixes {
 		batch.End, maxDepth = make([]int32, seqs*seqLen), math.MaxInt
 		if g.Plan.Model.Recurrent() {
@@ -134,7 +134,7 @@ func (t *Task) choiceLosses(ctx context.Context, g *group) [][]float64 {
 		g.logProgress(pass, len(own))
 		for s := range seqs {
 			part := func(all []int32) []int32 { return all[s*seqLen : (s+1)*seqLen] }
-			p := data.Pack{IDs: part(batch.IDs), Targets: part(batch.Targets), Start: part(batch.Start), Pos: part(batch.Pos)}
+			p := pack.Pack{IDs: part(batch.IDs), Targets: part(batch.Targets), Start: part(batch.Start), Pos: part(batch.Pos)}
 			if batch.End != nil {
 				p.End = part(batch.End)
 			}

@@ -7,13 +7,13 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // nestingDepth returns the recurrent states that the engine needs for the sequences.
 func nestingDepth(sequences [][]candidate, seqLen int) (depth int) {
 	for _, sequence := range sequences {
-		p := data.NewPack(seqLen)
+		p := pack.NewPack(seqLen)
 		p.End = make([]int32, seqLen)
 		p.Pad(0, 0)
 		write(p, sequence)

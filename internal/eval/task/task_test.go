@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
@@ -75,7 +76,7 @@ func TestChoicesArePackedWithOnlyTheChoiceAsTargets(t *testing.T) {
 		0: "[1 2 3 4 1 2 3 0] [-1 -1 4 5 -1 -1 6 -1] [0 0 0 0 4 4 4 7] [0 1 2 3 0 1 2 0] [4 4 4 4 7 7 7]",
 		2: "[1 2 3 4 3 5 6 0] [-1 -1 4 5 6 -1 7 -1] [0 0 0 0 0 0 0 7] [0 1 2 3 2 1 2 0] [7 5 4 4 5 7 7]",
 	} {
-		p := data.NewPack(8)
+		p := pack.NewPack(8)
 		p.End = make([]int32, 8)
 		p.Pad(0, 0)
 		write(p, task.pack(8, depth)[0])

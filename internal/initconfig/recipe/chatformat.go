@@ -184,8 +184,7 @@ func (r *Recipe) probe(ctx context.Context, f chatFormat, template, system strin
 		}
 		return tokens, nil
 	}
-	pack := data.NewPack(s.SequenceLength)
-	pack.End = make([]int32, s.SequenceLength)
+	pack := d.Train.NewPack()
 	for i := range d.Train.Packs() {
 		d.Train.Read(0, i, pack)
 		tokens = slices.Concat(tokens, pack.IDs, pack.Targets)

@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // lengthLimit is what a recipe does with long rows.
@@ -95,7 +96,7 @@ func countAbove(lengths []int64, limit int) (n int) {
 }
 
 // longPairs counts the pairs whose prompt and longer answer exceed a limit.
-func longPairs(set *data.Dataset, limit int) (n int) {
+func longPairs(set *pack.Dataset, limit int) (n int) {
 	const unplaced = 2 // an answer's last token and the line break after it have no position
 	for pack := range set.Packs() {
 		for _, p := range set.AppendPairs(nil, 0, pack) {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -17,12 +17,11 @@ func trainedText(t *testing.T, got imported) string {
 	d, err := train.Work{Model: got.Model, Data: got.Data, Train: got.Train}.OpenData(t.Context(), src.Config, tok, nil)
 	must(t, err)
 	defer d.Close()
-	pack := data.NewPack(d.Train.Length())
-	pack.End = make([]int32, d.Train.Length())
-	d.Train.Read(0, 0, pack)
+	seq := d.Train.NewPack()
+	d.Train.Read(0, 0, seq)
 	var targets []int32
-	for _, id := range pack.Targets {
-		if id != data.Masked {
+	for _, id := range seq.Targets {
+		if id != pack.Masked {
 			targets = append(targets, id)
 		}
 	}

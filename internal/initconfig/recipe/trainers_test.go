@@ -19,7 +19,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
@@ -287,27 +287,26 @@ func compareExamples(t *testing.T, got imported, want trainerRecord) {
 }
 
 // digestExamples returns a digest for each path through the packs' trees: an example, or a side of a pair.
-func digestExamples(set *data.Dataset) (digests []string) {
+func digestExamples(set *pack.Dataset) (digests []string) {
 	for i := range set.Packs() {
-		pack := data.NewPack(set.Length())
-		pack.End = make([]int32, set.Length())
-		set.Read(0, i, pack)
+		seq := set.NewPack()
+		set.Read(0, i, seq)
 		var ids []int32
 		var trained []bool
 		last := -1 // the path's newest position
 		flush := func() {
-			if last >= 0 && slices.Contains(append(trained, pack.Targets[last] != data.Masked), true) {
-				digests = append(digests, digest(append(ids, pack.Targets[last]), append(trained, pack.Targets[last] != data.Masked)))
+			if last >= 0 && slices.Contains(append(trained, seq.Targets[last] != pack.Masked), true) {
+				digests = append(digests, digest(append(ids, seq.Targets[last]), append(trained, seq.Targets[last] != pack.Masked)))
 			}
 		}
 		var path []int
-		for at := range pack.IDs {
-			if depth := int(pack.Pos[at]); depth < len(path) {
+		for at := range seq.IDs {
+			if depth := int(seq.Pos[at]); depth < len(path) {
 				flush()
 				path, ids, trained = path[:depth], ids[:depth], trained[:depth]
 			}
-			trained = append(trained, len(path) > 0 && pack.Targets[path[len(path)-1]] != data.Masked)
-			path, ids, last = append(path, at), append(ids, pack.IDs[at]), at
+			trained = append(trained, len(path) > 0 && seq.Targets[path[len(path)-1]] != pack.Masked)
+			path, ids, last = append(path, at), append(ids, seq.IDs[at]), at
 		}
 		flush()
 	}

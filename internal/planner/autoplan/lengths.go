@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/packed"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/train"
@@ -20,7 +21,7 @@ func SampleLengths(d *data.Data, s train.Settings) *predict.Lengths {
 	if set.Packs() == 0 || !set.HasExamples() {
 		return nil
 	}
-	sampler, err := data.NewSampler(set, sequences)
+	sampler, err := pack.NewSampler(set, sequences)
 	if err != nil { // the run reports it
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -17,7 +18,7 @@ func longestExample(cfg config.Config, d *data.Data) (longest int) {
 	if !d.Train.HasExamples() || d.Stats.Truncated > 0 || cfg.Data.Replay > 0 || len(cfg.Train.Task.Path) > 0 {
 		return 0
 	}
-	for _, set := range []*data.Dataset{d.Train, d.HeldOut} {
+	for _, set := range []*pack.Dataset{d.Train, d.HeldOut} {
 		if set.Packs() > 0 {
 			longest = max(longest, set.LongestExample())
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
 	"github.com/gofsdp/gofsdp/internal/eval/samplelimit"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
@@ -86,7 +87,7 @@ func measureText(d *data.Data, scale sample.Scale) TextSize {
 		return size
 	}
 	// The cache has the tokens of long rows in full.
-	stored := func(set *data.Dataset) (n int64) {
+	stored := func(set *pack.Dataset) (n int64) {
 		for length := range set.Lengths() {
 			n += length
 		}
@@ -251,11 +252,11 @@ func generalRequests(prompts []string) Requests {
 }
 
 // measureReplay sorts the prompts, as the run does, and counts their common prefixes once.
-func measureReplay(prompts []data.ReplayPrompt) Requests {
+func measureReplay(prompts []pack.ReplayPrompt) Requests {
 	if len(prompts) == 0 {
 		return Requests{}
 	}
-	slices.SortFunc(prompts, func(a, b data.ReplayPrompt) int { return slices.Compare(a.IDs, b.IDs) })
+	slices.SortFunc(prompts, func(a, b pack.ReplayPrompt) int { return slices.Compare(a.IDs, b.IDs) })
 	var previous []int32
 	tokens := 0
 	for _, p := range prompts {
@@ -271,14 +272,13 @@ func measureReplay(prompts []data.ReplayPrompt) Requests {
 
 // MeanContext estimates the number of keys that the mean row of a set attends to: those of its own
 // document, up to itself. It is 0 for an empty set.
-func MeanContext(set *data.Dataset) float64 {
+func MeanContext(set *pack.Dataset) float64 {
 	const maxSampled = 64
 	sampled, keys := min(set.Packs(), maxSampled), 0
 	if sampled == 0 {
 		return 0
 	}
-	pack := data.NewPack(set.Length())
-	pack.End = make([]int32, set.Length())
+	pack := set.NewPack()
 	for i := range sampled {
 		set.Read(0, i, pack)
 		for _, position := range pack.Pos {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // Group is a prompt and the completions that were sampled for it.
@@ -126,7 +126,7 @@ func (m MicroBatch) LogProbGap(losses []float32) (sum float64, tokens int) {
 // TargetRows counts the rows with a target.
 func (m MicroBatch) TargetRows() (rows int) {
 	for _, target := range m.Targets {
-		if target != data.Masked {
+		if target != pack.Masked {
 			rows++
 		}
 	}
@@ -139,11 +139,11 @@ type Shape struct{ Seqs, SeqLen int }
 // Empty returns a micro-batch of padding, whose gradient is zero.
 func (s Shape) Empty() MicroBatch {
 	rows := s.Seqs * s.SeqLen
-	m := MicroBatch{Batch: fsdp.Batch(data.NewPack(rows)), Weights: make([]float32, rows), LogProbs: make([]float32, rows)}
+	m := MicroBatch{Batch: fsdp.Batch(pack.NewPack(rows)), Weights: make([]float32, rows), LogProbs: make([]float32, rows)}
 	m.End = make([]int32, rows)
 	for row := range rows {
 		i := int32(row % s.SeqLen)
-		m.Targets[row] = data.Masked
+		m.Targets[row] = pack.Masked
 		m.Start[row] = i
 		m.End[row] = i + 1
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // trainedWeights returns the total weight of each target, keyed by the tokens that its row attends to
@@ -173,7 +173,7 @@ func TestPackGivesMaskedTokensNoTarget(t *testing.T) {
 		t.Fatalf("got %d micro-batches and %v", len(batches), err)
 	}
 	m := batches[0]
-	if !slices.Equal(m.IDs, []int32{1, 2, 3, 4, 3}) || !slices.Equal(m.Targets, []int32{data.Masked, 3, data.Masked, 5, 6}) ||
+	if !slices.Equal(m.IDs, []int32{1, 2, 3, 4, 3}) || !slices.Equal(m.Targets, []int32{pack.Masked, 3, pack.Masked, 5, 6}) ||
 		!slices.Equal(m.Weights, []float32{0, 1, 0, 1, -2}) ||
 		!slices.Equal(m.LogProbs, []float32{0, -1, 0, -2, -3}) || !slices.Equal(m.Leaves[0].Rows, []int{1, 3}) {
 		t.Errorf("got %+v", m)

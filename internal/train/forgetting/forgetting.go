@@ -46,7 +46,7 @@ type Tracker struct {
 	Model Model  // set once the weights are loaded
 	Saved *Saved // nil unless the run resumes
 
-	replies       map[string][]int32 // of replay, by data.ReplayPrompt.Key; nil until they are known
+	replies       map[string][]int32 // of replay, by pack.ReplayPrompt.Key; nil until they are known
 	replayWarning string
 
 	answered     driftState

@@ -10,7 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/train/drift"
 )
@@ -47,11 +47,11 @@ func (t *Tracker) PrepareReplay(ctx context.Context, log func(string, ...any)) e
 
 // generateReplay divides the prompts among the ranks, and returns all replies on each.
 func generateReplay(
-	ctx context.Context, g decode.Generator, prompts []data.ReplayPrompt, log func(string, ...any),
+	ctx context.Context, g decode.Generator, prompts []pack.ReplayPrompt, log func(string, ...any),
 ) (map[string][]int32, error) {
 	const progressInterval = 30 * time.Second
 	// Neighbors compute their common prefix once.
-	prompts = slices.SortedStableFunc(slices.Values(prompts), func(a, b data.ReplayPrompt) int { return slices.Compare(a.IDs, b.IDs) })
+	prompts = slices.SortedStableFunc(slices.Values(prompts), func(a, b pack.ReplayPrompt) int { return slices.Compare(a.IDs, b.IDs) })
 	requests := make([]decode.Request, len(prompts))
 	for i, p := range prompts {
 		requests[i] = decode.Request{Prompt: p.IDs, MaxTokens: p.MaxTokens}

@@ -1,8 +1,9 @@
-package data
+package pack
 
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -12,14 +13,36 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
+const pairsEnd = 256
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// wantError fails unless err's text has all the parts.
+func wantError(t *testing.T, err error, parts ...string) {
+	t.Helper()
+	if err == nil {
+		t.Fatalf("no error, want one with %q", parts)
+	}
+	for _, p := range parts {
+		if !strings.Contains(err.Error(), p) {
+			t.Errorf("the error lacks %q:\n%v", p, err)
+		}
+	}
+}
+
 // memoryFile is a token file of documents given as ids without end-of-text.
-func memoryFile(docs [][]int32) *tokenFile {
-	f := &tokenFile{header: header{width: 4, endOfText: pairsEnd}, starts: []int64{0}}
+func memoryFile(docs [][]int32) *File {
+	f := &File{Width: 4, EndOfText: pairsEnd, starts: []int64{0}}
 	for _, ids := range docs {
 		for _, id := range ids {
-			f.ids = appendID(f.ids, id, 4)
+			f.ids = AppendID(f.ids, id, 4)
 		}
-		f.ids = appendID(f.ids, pairsEnd, 4)
+		f.ids = AppendID(f.ids, pairsEnd, 4)
 		f.starts = append(f.starts, f.starts[len(f.starts)-1]+int64(len(ids))+1)
 	}
 	return f
@@ -281,12 +304,4 @@ func BenchmarkRead(b *testing.B) {
 	for i := 0; b.Loop(); i++ {
 		d.Read(0, i%d.Packs(), p)
 	}
-}
-
-// textBytes is the number of bytes that all tokens decode to, before truncation.
-func (d *Dataset) textBytes() (n int64) {
-	for _, e := range d.file.entries(d.docs) {
-		n += e.bytes
-	}
-	return n
 }

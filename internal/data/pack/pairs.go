@@ -1,4 +1,4 @@
-package data
+package pack
 
 import (
 	"bytes"
@@ -23,19 +23,19 @@ type leaf struct{ from, rows int64 }
 func (s pairShape) rows() int64 { return s.trunk + s.leaves[0].rows + s.leaves[1].rows }
 
 // shapeOf cuts the ends of a pair's answers, the longer one first, until the pair fits a pack.
-func (d *Dataset) shapeOf(e entry) pairShape {
-	trunk := e.first - 1
-	chosen := e.branch - e.first
-	rejected := e.tokens - e.branch - 1
+func (d *Dataset) shapeOf(e Entry) pairShape {
+	trunk := e.First - 1
+	chosen := e.Branch - e.First
+	rejected := e.Tokens - e.Branch - 1
 	room := max(int64(d.length)-trunk, 0)
 	limit := max(room/2, room-min(chosen, rejected))
-	return pairShape{trunk, [2]leaf{{trunk, min(chosen, limit)}, {e.branch, min(rejected, limit)}}}
+	return pairShape{trunk, [2]leaf{{trunk, min(chosen, limit)}, {e.Branch, min(rejected, limit)}}}
 }
 
 // answersDiffer reports whether the answers still have targets and differ after truncation.
 func (d *Dataset) answersDiffer(doc int32) bool {
 	var tokens [2][]byte
-	for i, l := range d.shapeOf(d.file.entry(doc)).leaves {
+	for i, l := range d.shapeOf(d.file.Entry(doc)).leaves {
 		if d.file.countTargets(doc, l.from, l.from+l.rows+1) == 0 {
 			return false
 		}
@@ -46,13 +46,13 @@ func (d *Dataset) answersDiffer(doc int32) bool {
 
 // readPair adds a pair without its first shared positions.
 func (d *Dataset) readPair(doc int32, shared int64, dst Pack, w *rowtree.Writer) {
-	s := d.shapeOf(d.file.entry(doc))
+	s := d.shapeOf(d.file.Entry(doc))
 	d.readRows(doc, shared, s.trunk+s.leaves[0].rows, shared, dst, w)
 	d.readRows(doc, s.leaves[1].from, s.leaves[1].from+s.leaves[1].rows, s.trunk, dst, w)
 }
 
 // HasPairs reports whether the documents are preference pairs.
-func (d *Dataset) HasPairs() bool { return d.file.pairs }
+func (d *Dataset) HasPairs() bool { return d.file.Pairs }
 
 // Pair locates a preference pair in a pack.
 type Pair struct {
@@ -78,7 +78,7 @@ func (d *Dataset) AppendPairs(dst []Pair, epoch, pack int) []Pair {
 
 // locatePair returns a pair that would start at that position if its whole prompt preceded its answers.
 func (d *Dataset) locatePair(doc int32, at int) Pair {
-	s := d.shapeOf(d.file.entry(doc))
+	s := d.shapeOf(d.file.Entry(doc))
 	pair := Pair{Start: at + int(s.trunk)}
 	pair.Index, _ = slices.BinarySearch(d.docs, doc)
 	pair.Branch = pair.Start + int(s.leaves[0].rows)

@@ -1,4 +1,4 @@
-package data
+package pack
 
 import (
 	"fmt"
@@ -16,12 +16,12 @@ type examplePacker struct {
 	slots  []int32 // lengths, pack after pack; pack k has slots[bounds[k]:bounds[k+1]]
 }
 
-// omissions counts the examples that are not used in full.
-type omissions struct {
-	truncated int
-	tooLong   int // and dropped
-	noTargets int
-	rejected  int // by the chat template, or for a damaged image
+// Omissions counts the examples that are not used in full.
+type Omissions struct {
+	Truncated int
+	TooLong   int // and dropped
+	NoTargets int
+	Rejected  int // by the chat template, or for a damaged image
 
 	refused    int   // too long for long_rows: error
 	longest    int64 // tokens of the longest of those
@@ -30,15 +30,15 @@ type omissions struct {
 
 // checkLengths returns the error of long_rows: error.
 // A token file does not know its rows' places, so the error quotes the longest example.
-func (o omissions) checkLengths(file *tokenFile, e documentEncoder, length int) error {
+func (o Omissions) checkLengths(file *File, length int) error {
 	if o.refused == 0 {
 		return nil
 	}
 	const quotedTokens = 24
 	var quoted []byte
-	middle := file.entry(o.longestDoc).tokens / 2 // the start is often a system prompt that all rows share
+	middle := file.Entry(o.longestDoc).Tokens / 2 // the start is often a system prompt that all rows share
 	for i := middle; i < min(middle+quotedTokens, 2*middle); i++ {
-		quoted = append(quoted, e.TokenBytes(file.token(o.longestDoc, i)&^noLoss)...)
+		quoted = append(quoted, file.encoder.TokenBytes(file.Token(o.longestDoc, i)&^NoLoss)...)
 	}
 	return fmt.Errorf("data.long_rows: a sequence of %d tokens cannot hold %s; the longest has %d tokens, and contains %q%s",
 		length, text.Count(o.refused, "example"), o.longest, quoted, text.Remedies(
@@ -47,49 +47,49 @@ func (o omissions) checkLengths(file *tokenFile, e documentEncoder, length int) 
 
 // newExampleSet is newDataset for a token file of examples, and is followed by packExamples. It takes over docs
 // and adds what it leaves out to omitted.
-func newExampleSet(file *tokenFile, images *ImageTable, docs []int32, s Settings, m mixture, shuffle bool, omitted *omissions) *Dataset {
-	d := &Dataset{file: file, images: images, docs: docs[:0], length: s.SequenceLength, seed: uint64(s.Seed), shuffle: shuffle}
+func newExampleSet(file *File, docs []int32, o *Options, shuffle bool, omitted *Omissions) *Dataset {
+	d := &Dataset{file: file, docs: docs[:0], length: o.Length, seed: o.Seed, shuffle: shuffle}
 	for doc, e := range file.entries(docs) {
-		rules := m[m.rangeOf(doc)]
+		rules := file.mixture.rulesOf(doc)
 		switch long := file.positions(doc, e) > int64(d.length); {
-		case long && rules.refuseLong && e.first != 0:
+		case long && rules.RefuseLong && e.First != 0:
 			omitted.refused++
 			if n := file.positions(doc, e); n > omitted.longest {
 				omitted.longest, omitted.longestDoc = n, doc
 			}
 		case file.isLaterPiece(doc):
-			if !long || !rules.dropLong {
+			if !long || !rules.DropLong {
 				d.docs = append(d.docs, doc)
 			}
-		case e.tokens == 1 && rules.skipBad:
-			omitted.rejected++
-		case e.first == 0:
-			omitted.noTargets++
-		case long && (rules.dropLong || file.pairs && !d.answersDiffer(doc) || d.cutsImage(doc)):
-			omitted.tooLong++
+		case e.Tokens == 1 && rules.SkipBad:
+			omitted.Rejected++
+		case e.First == 0:
+			omitted.NoTargets++
+		case long && (rules.DropLong || file.Pairs && !d.answersDiffer(doc) || d.cutsImage(doc)):
+			omitted.TooLong++
 		default:
 			if long {
-				omitted.truncated++
+				omitted.Truncated++
 			}
 			d.docs = append(d.docs, doc)
 		}
 	}
 	if shuffle {
-		d.docs = m.withCopies(d.docs)
+		d.docs = file.mixture.withCopies(d.docs)
 	}
 	d.laterPieces = len(d.docs) - file.countExamples(d.docs)
 	return d
 }
 
 // packExamples plans the packs of d.
-func (d *Dataset) packExamples(s Settings, encoder documentEncoder) {
+func (d *Dataset) packExamples(o *Options) {
 	file := d.file
 	longest := 0
 	for doc := range file.entries(d.docs) {
 		d.tokens, longest = d.tokens+int64(d.size(doc)), max(longest, d.size(doc))
 	}
-	if s.SharePrefixes || file.pairs || file.forked {
-		d.packAsTrees(s.maxNesting(file.header), specialTokens(encoder))
+	if o.SharePrefixes || file.Pairs || file.forked {
+		d.packAsTrees(o.maxNesting(file.Header), specialTokens(file.encoder))
 	} else {
 		d.packSeparately(longest)
 	}
@@ -113,19 +113,19 @@ const planEpoch = -1
 
 // size is an example's length after truncation.
 func (d *Dataset) size(doc int32) int {
-	if d.file.pairs {
-		return int(d.shapeOf(d.file.entry(doc)).rows())
+	if d.file.Pairs {
+		return int(d.shapeOf(d.file.Entry(doc)).rows())
 	}
 	if p := d.file.piece(doc); p.to > 0 {
 		return int(p.history + p.to - p.from)
 	}
-	return int(min(d.file.length(doc), int64(d.length)))
+	return int(min(d.file.Length(doc), int64(d.length)))
 }
 
 // targets counts an example's targets after truncation.
 func (d *Dataset) targets(doc int32) (n int) {
-	if d.file.pairs {
-		l := d.shapeOf(d.file.entry(doc)).leaves[1]
+	if d.file.Pairs {
+		l := d.shapeOf(d.file.Entry(doc)).leaves[1]
 		n = d.file.countTargets(doc, l.from, l.from+l.rows+1)
 	}
 	from, to := d.window(doc)
@@ -133,9 +133,9 @@ func (d *Dataset) targets(doc int32) (n int) {
 }
 
 // countTargets counts the targets among a document's tokens [from, to), of which the first is only an input.
-func (t *tokenFile) countTargets(doc int32, from, to int64) (n int) {
+func (t *File) countTargets(doc int32, from, to int64) (n int) {
 	for i := from + 1; i < to; i++ {
-		if t.token(doc, i)&noLoss == 0 {
+		if t.Token(doc, i)&NoLoss == 0 {
 			n++
 		}
 	}
@@ -191,16 +191,16 @@ func (p *examplePacker) read(e *epoch, pack int, dst Pack) (filled int) {
 func (d *Dataset) readExample(doc int32, at int, dst Pack) int {
 	from, to := d.window(doc)
 	n := int(to - from)
-	d.file.copy(dst.IDs[at:at+n], doc, from)
+	d.file.Copy(dst.IDs[at:at+n], doc, from)
 	dst.setDocument(at, n)
 	return n
 }
 
-// applyMask turns the noLoss flags of the first n positions into masked targets.
+// applyMask turns the NoLoss flags of the first n positions into masked targets.
 func (p Pack) applyMask(n int) {
 	for i := range n {
-		p.IDs[i] &^= noLoss
-		if p.Targets[i]&noLoss != 0 {
+		p.IDs[i] &^= NoLoss
+		if p.Targets[i]&NoLoss != 0 {
 			p.Targets[i] = Masked
 		}
 	}

@@ -1,11 +1,13 @@
-package data
+package pack
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"sync"
 
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
+	"github.com/gofsdp/gofsdp/internal/data/splitmix"
 )
 
 // Masked is the target of a position that predicts nothing.
@@ -57,9 +59,7 @@ func (p Pack) setDocument(at, n int) {
 // out plain text that does not fill the last pack. A held-out set has a fixed
 // order and contains every target exactly once; it may be empty.
 type Dataset struct {
-	file    *tokenFile
-	images  *ImageTable // may be nil
-	encoder Encoder
+	file    *File
 	packer  packer
 	docs    []int32 // of file, ascending; a source with a repeat has copies
 	length  int
@@ -70,9 +70,8 @@ type Dataset struct {
 	packs   int
 	bounds  []int32 // pack k has bounds[k+1]-bounds[k] examples; nil for plain text
 
-	laterPieces int     // of split trees, among docs
-	replays     int     // the last of docs; see addReplay
-	mixture     mixture // of a held-out set
+	laterPieces int // of split trees, among docs
+	replays     int // the last of docs; see addReplay
 
 	mu     sync.Mutex
 	recent []*epoch // most recently used first
@@ -105,10 +104,10 @@ func (e *epoch) pack(i int) int {
 }
 
 // newDataset packs the given plain-text documents of file.
-func newDataset(file *tokenFile, docs []int32, length int, seed uint64, shuffle bool) (*Dataset, error) {
+func newDataset(file *File, docs []int32, length int, seed uint64, shuffle bool) (*Dataset, error) {
 	d := &Dataset{file: file, docs: docs, length: length, seed: seed, shuffle: shuffle}
 	for _, doc := range docs {
-		d.tokens += file.length(doc)
+		d.tokens += file.Length(doc)
 	}
 	packs := d.tokens / int64(length)
 	if !shuffle || packs == 0 {
@@ -120,6 +119,16 @@ func newDataset(file *tokenFile, docs []int32, length int, seed uint64, shuffle 
 	d.packer, d.packs = streamPacker{d}, int(packs)
 	return d, nil
 }
+
+// NewPack returns a pack that Read can fill, whether or not the dataset shares prefixes.
+func (d *Dataset) NewPack() Pack {
+	p := NewPack(d.length)
+	p.End = make([]int32, d.length)
+	return p
+}
+
+// Entries yields the documents of the file that the dataset has, in ascending order.
+func (d *Dataset) Entries() iter.Seq2[int32, Entry] { return d.file.entries(d.ownDocs()) }
 
 // Documents is the number of documents, with the copies of a repeated source and those that are Replayed.
 func (d *Dataset) Documents() int { return len(d.docs) - d.laterPieces }
@@ -134,7 +143,7 @@ func (d *Dataset) Length() int { return d.length }
 func (d *Dataset) Packs() int { return d.packs }
 
 // EndOfText is the id that ends each document; it serves to Pad, too.
-func (d *Dataset) EndOfText() int32 { return int32(d.file.endOfText) }
+func (d *Dataset) EndOfText() int32 { return int32(d.file.EndOfText) }
 
 // TargetBytes is the number of bytes of text that all targets of a held-out set
 // decode to; an end-of-text counts none. The loss summed over all targets,
@@ -142,14 +151,14 @@ func (d *Dataset) EndOfText() int32 { return int32(d.file.endOfText) }
 // first token are not among them, as nothing predicts it.
 func (d *Dataset) TargetBytes() (n int64) {
 	for doc, e := range d.file.entries(d.docs) {
-		if d.file.examples {
-			d.decode(doc, func(text []byte, target bool) {
+		if d.file.Examples {
+			d.Decode(doc, func(text []byte, target bool) {
 				if target {
 					n += int64(len(text))
 				}
 			})
 		} else {
-			n += e.bytes - e.first
+			n += e.Bytes - e.First
 		}
 	}
 	return n
@@ -158,18 +167,18 @@ func (d *Dataset) TargetBytes() (n int64) {
 // window returns the range of a document's tokens that is used. Of a preference pair, the
 // range is the prompt and the chosen answer.
 func (d *Dataset) window(doc int32) (from, to int64) {
-	if d.file.pairs {
-		chosen := d.shapeOf(d.file.entry(doc)).leaves[0]
+	if d.file.Pairs {
+		chosen := d.shapeOf(d.file.Entry(doc)).leaves[0]
 		return 0, chosen.from + chosen.rows + 1
 	}
 	if p := d.file.piece(doc); p.to > 0 {
 		return int64(p.from), int64(p.to)
 	}
-	n, limit := d.file.length(doc), int64(d.length)
-	if !d.file.examples || n <= limit {
+	n, limit := d.file.Length(doc), int64(d.length)
+	if !d.file.Examples || n <= limit {
 		return 0, n
 	}
-	return truncate(n, d.file.entry(doc).first, limit)
+	return truncate(n, d.file.Entry(doc).First, limit)
 }
 
 // truncate selects limit of a long example's n tokens. It loses its end. If that would leave no
@@ -181,17 +190,17 @@ func truncate(n, firstTarget, limit int64) (from, to int64) {
 	return from, from + limit
 }
 
-// decode passes the text of each used token to visit, except for the end-of-text
+// Decode passes the text of each used token to visit, except for the end-of-text
 // tokens that close a document or a message.
-func (d *Dataset) decode(doc int32, visit func(text []byte, target bool)) {
+func (d *Dataset) Decode(doc int32, visit func(text []byte, target bool)) {
 	from, to := d.window(doc)
 	for i := from; i < to; i++ {
-		token := d.file.token(doc, i)
-		if id := token &^ noLoss; id != d.EndOfText() || d.file.onlyText() && (i < to-1 || d.file.continues(doc)) {
-			visit(d.encoder.TokenBytes(id), i > from && token&noLoss == 0)
+		token := d.file.Token(doc, i)
+		if id := token &^ NoLoss; id != d.EndOfText() || d.file.OnlyText() && (i < to-1 || d.file.continues(doc)) {
+			visit(d.file.encoder.TokenBytes(id), i > from && token&NoLoss == 0)
 		}
 		if (i+1)%(residentBytes/4) == 0 {
-			d.file.release()
+			d.file.Release()
 		}
 	}
 }
@@ -245,13 +254,9 @@ func (d *Dataset) epoch(number int) *epoch {
 }
 
 func (d *Dataset) shuffledDocs(epoch int) []int32 {
-	docs, r := slices.Clone(d.docs), random{key(d.seed, useDocuments, uint64(epoch))}
-	r.shuffle(docs)
-	return docs
+	return splitmix.Shuffled(slices.Clone(d.docs), d.seed, splitmix.Documents, uint64(epoch))
 }
 
 func (d *Dataset) shuffledPacks(epoch int) []int32 {
-	packs, r := identity(d.packs), random{key(d.seed, usePacks, uint64(epoch))}
-	r.shuffle(packs)
-	return packs
+	return splitmix.Shuffled(splitmix.Identity(d.packs), d.seed, splitmix.Packs, uint64(epoch))
 }

@@ -1,9 +1,12 @@
-package data
+package pack
 
 import (
 	"bytes"
 	"math/bits"
 	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/base/bitset"
+	"github.com/gofsdp/gofsdp/internal/data/splitmix"
 )
 
 // prefixGroup is a set of examples that start with the same tokens. Groups nest, as
@@ -39,7 +42,7 @@ const (
 type groupFinder struct {
 	grouping
 	set       *Dataset
-	special   bitset
+	special   bitset.Set
 	shareable []int32 // by example: its positions before the first one with a target or a sibling
 	indexMask uint64
 
@@ -47,10 +50,10 @@ type groupFinder struct {
 }
 
 // specialTokens returns the ids of e's special tokens, as a set that is quick to test.
-func specialTokens(e documentEncoder) (special bitset) {
+func specialTokens(e Encoder) (special bitset.Set) {
 	for id := range e.VocabSize() {
 		if e.Special(int32(id)) {
-			special.set(id)
+			special.Add(id)
 		}
 	}
 	return special
@@ -58,7 +61,7 @@ func specialTokens(e documentEncoder) (special bitset) {
 
 // findGroups groups the examples of d, in at most maxNesting levels below the root.
 // special identifies the tokens that end messages.
-func findGroups(d *Dataset, maxNesting int, special bitset) grouping {
+func findGroups(d *Dataset, maxNesting int, special bitset.Set) grouping {
 	n := len(d.docs)
 	f := groupFinder{
 		groups: []prefixGroup{{parent: -1}}, group: make([]int32, n), rows: make([]int32, 0, n),
@@ -71,7 +74,7 @@ func findGroups(d *Dataset, maxNesting int, special bitset) grouping {
 			keys = append(keys, uint64(len(f.rows)))
 		}
 		f.rows = append(f.rows, d.file.piece(doc).history+int32(to-from))
-		f.shareable = append(f.shareable, int32(min(e.first-1, d.file.branches(doc).trunk())-from))
+		f.shareable = append(f.shareable, int32(min(e.First-1, d.file.branches(doc).trunk())-from))
 	}
 	if maxNesting > 0 && len(keys) > 1 {
 		f.split(keys, f.commonPrefix(keys, 0), 0, len(keys), maxNesting)
@@ -146,11 +149,11 @@ func (f *groupFinder) hashNext(k uint64, depth int32) (hash uint64, ok bool) {
 	doc := f.visit(k, end)
 	var buf [longPrefix]int32
 	ids := buf[:end-depth]
-	f.set.file.copy(ids, doc, int64(depth))
+	f.set.file.Copy(ids, doc, int64(depth))
 	for _, id := range ids {
-		id &^= noLoss
-		hash = mix(hash + golden + uint64(id))
-		if f.special.has(int(id)) {
+		id &^= NoLoss
+		hash = splitmix.Mix(hash + splitmix.Golden + uint64(id))
+		if f.special.Has(int(id)) {
 			return hash, true
 		}
 	}
@@ -167,7 +170,7 @@ func (f *groupFinder) commonPrefix(keys []uint64, known int32) int32 {
 			break
 		}
 		if doc := f.visit(k, depth); !bytes.Equal(file.raw(first, known, depth), file.raw(doc, known, depth)) {
-			for depth = known; file.token(first, int64(depth)) == file.token(doc, int64(depth)); {
+			for depth = known; file.Token(first, int64(depth)) == file.Token(doc, int64(depth)); {
 				depth++
 			}
 		}
@@ -181,10 +184,10 @@ func (f *groupFinder) visit(k uint64, tokens int32) int32 {
 	const faultAround = 64 << 10 // bytes that Linux maps per page fault
 	file, doc := f.set.file, f.set.docs[k&f.indexMask]
 	at := file.offset(doc)
-	f.mapped += min(max(at-f.lastRead, f.lastRead-at), faultAround+int64(tokens)*int64(file.width))
+	f.mapped += min(max(at-f.lastRead, f.lastRead-at), faultAround+int64(tokens)*int64(file.Width))
 	f.lastRead = at
 	if f.mapped > residentBytes {
-		file.release()
+		file.Release()
 		f.mapped = 0
 	}
 	return doc

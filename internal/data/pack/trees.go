@@ -1,10 +1,12 @@
-package data
+package pack
 
 import (
 	"math"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/base/bitset"
 	"github.com/gofsdp/gofsdp/internal/base/rowtree"
+	"github.com/gofsdp/gofsdp/internal/data/splitmix"
 )
 
 // treePacker packs examples as prefix trees, for Settings.SharePrefixes, preference pairs and
@@ -19,25 +21,25 @@ type treePacker struct {
 }
 
 // maxNesting returns how many shared prefixes an example may have.
-func (s Settings) maxNesting(file header) int {
+func (o *Options) maxNesting(file Header) int {
 	switch {
-	case !s.SharePrefixes:
+	case !o.SharePrefixes:
 		return 0
-	case !s.Recurrent:
+	case !o.Recurrent:
 		return math.MaxInt
 	}
 	levels := rowtree.MaxDepth
-	if file.pairs { // a pair's two answers branch once more
+	if file.Pairs { // a pair's two answers branch once more
 		levels--
 	}
 	if file.forked {
-		levels -= maxForkNesting
+		levels -= MaxForkNesting
 	}
 	return levels
 }
 
 // packAsTrees gives d a treePacker. With a maxNesting of 0, each example is a tree of its own.
-func (d *Dataset) packAsTrees(maxNesting int, special bitset) {
+func (d *Dataset) packAsTrees(maxNesting int, special bitset.Set) {
 	g := findGroups(d, maxNesting, special)
 	plan := planTrees(d, g)
 	var ungrouped int64
@@ -70,20 +72,20 @@ func (d *Dataset) SavedTokens() int64 { return d.saved }
 // neededRows returns the tokens of an example that its loss depends on as inputs. The
 // token at to is its last target. For a preference pair, to is its number of positions.
 func (d *Dataset) neededRows(doc int32) (from, to int64) {
-	if d.file.pairs {
+	if d.file.Pairs {
 		return 0, int64(d.size(doc))
 	}
 	from, to = d.window(doc)
-	for to--; d.file.token(doc, to)&noLoss != 0; {
+	for to--; d.file.Token(doc, to)&NoLoss != 0; {
 		to--
 	}
 	return from, to
 }
 
 func (p *treePacker) order(number int) *epoch {
-	docs, r := slices.Clone(p.plan.members), random{key(p.seed, useDocuments, uint64(number))}
+	docs, r := slices.Clone(p.plan.members), splitmix.New(p.seed, splitmix.Documents, uint64(number))
 	for c, end := range p.plan.classes[1:] {
-		r.shuffle(docs[p.plan.classes[c]:end])
+		splitmix.Shuffle(&r, docs[p.plan.classes[c]:end])
 	}
 	return &epoch{number: number, docs: docs, packs: p.shuffledPacks(number)}
 }
@@ -111,7 +113,7 @@ func (d *Dataset) readSubtree(doc int32, shared int64, dst Pack, w *rowtree.Writ
 	if shared == 0 {
 		w.NewTree()
 	}
-	if d.file.pairs {
+	if d.file.Pairs {
 		d.readPair(doc, shared, dst, w)
 		return
 	}
@@ -136,12 +138,12 @@ func (d *Dataset) readHistory(doc int32, dst Pack, w *rowtree.Writer) int64 {
 // readRows adds the inputs [from, to) of a document, as a subtree that starts at depth.
 func (d *Dataset) readRows(doc int32, from, to, depth int64, dst Pack, w *rowtree.Writer) {
 	at, n := w.Rows(), int(to-from)
-	d.file.copy(dst.IDs[at:at+n], doc, from)
-	d.file.copy(dst.Targets[at:at+n], doc, from+1)
+	d.file.Copy(dst.IDs[at:at+n], doc, from)
+	d.file.Copy(dst.Targets[at:at+n], doc, from+1)
 	b := d.file.branches(doc)
 	for k := b.find(from); from < to; k++ {
 		next := b.start(k + 1)
-		w.Branch(int(depth), int(min(to, next.at)-from))
-		from, depth = next.at, next.depth
+		w.Branch(int(depth), int(min(to, next.At)-from))
+		from, depth = next.At, next.Depth
 	}
 }

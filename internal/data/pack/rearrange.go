@@ -1,4 +1,4 @@
-package data
+package pack
 
 import (
 	"slices"
@@ -54,14 +54,6 @@ func (d *Dataset) FindImages(examples packed.Sequence) {
 			}
 		}
 	}
-}
-
-// LongestExample returns a sequence length that cuts none of the examples.
-func (d *Dataset) LongestExample() (longest int) {
-	for _, doc := range d.docs {
-		longest = max(longest, int(d.file.length(doc)))
-	}
-	return longest
 }
 
 // ReadExamples fills dst with any of the dataset's examples, and then with padding.

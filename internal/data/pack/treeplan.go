@@ -1,6 +1,10 @@
-package data
+package pack
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/data/splitmix"
+)
 
 // treePlan arranges examples in packs as prefix trees.
 //
@@ -36,7 +40,7 @@ type treePlanner struct {
 	treePlan
 	grouping
 	capacity  int32
-	random    random
+	random    splitmix.Rand
 	examples  []int32 // by member
 	next      []int32 // by member
 	pending   []subtree
@@ -47,8 +51,8 @@ type treePlanner struct {
 // planTrees plans the packs of d for a grouping of its examples.
 func planTrees(d *Dataset, g grouping) treePlan {
 	n := len(d.docs)
-	p := treePlanner{grouping: g, capacity: int32(d.length), random: random{key(d.seed, useTreePlan, 0)}}
-	byRows := countingSort(identity(n), func(i int32) int32 { return g.rows[i] })
+	p := treePlanner{grouping: g, capacity: int32(d.length), random: splitmix.New(d.seed, splitmix.TreePlan, 0)}
+	byRows := countingSort(splitmix.Identity(n), func(i int32) int32 { return g.rows[i] })
 	p.examples = countingSort(byRows, func(i int32) int32 { return g.group[i] })
 	p.shared = make([]int32, n)
 	p.next = byRows
@@ -118,7 +122,7 @@ func (p *treePlanner) addExamples(id int32) {
 
 // arrange puts parts into bins of a capacity: bin k has order[bounds[k]:bounds[k+1]].
 func (p *treePlanner) arrange(parts []subtree, capacity int) (order, bounds []int32) {
-	order = identity(len(parts))
+	order = splitmix.Identity(len(parts))
 	total, longest := 0, int32(0)
 	for _, part := range parts {
 		total, longest = total+int(part.rows), max(longest, part.rows)
@@ -126,7 +130,7 @@ func (p *treePlanner) arrange(parts []subtree, capacity int) (order, bounds []in
 	if 0 < total && total <= capacity { // most groups are small
 		return order, []int32{0, int32(len(parts))}
 	}
-	p.random.shuffle(order)
+	splitmix.Shuffle(&p.random, order)
 	byRows := countingSort(order, func(i int32) int32 { return parts[i].rows })
 	queue, counts := order, make([]int, longest+1)
 	for i, part := range order {

@@ -1,4 +1,4 @@
-package data
+package splitmix
 
 import (
 	"fmt"
@@ -16,7 +16,7 @@ func TestTheGeneratorIsSplitMix64(t *testing.T) {
 		{1234567, []uint64{6457827717110365317, 3203168211198807973, 9817491932198370423}},
 	}
 	for _, c := range cases {
-		r := random{c.state}
+		r := Rand{c.state}
 		for i, want := range c.want {
 			if got := r.next(); got != want {
 				t.Errorf("state %d, output %d: %#x, want %#x", c.state, i, got, want)
@@ -28,9 +28,7 @@ func TestTheGeneratorIsSplitMix64(t *testing.T) {
 // A run that resumes under a later version of this program has to see the same
 // packs.
 func TestOrdersNeverChange(t *testing.T) {
-	docs := allDocs(10)
-	r := random{key(42, useDocuments, 3)}
-	r.shuffle(docs)
+	docs := Shuffled(Identity(10), 42, Documents, 3)
 	if got, want := fmt.Sprint(docs), "[8 2 7 0 6 4 5 1 3 9]"; got != want {
 		t.Errorf("the order of seed 42, epoch 3 is %s, it was %s", got, want)
 	}
@@ -40,9 +38,9 @@ func TestOrdersNeverChange(t *testing.T) {
 func TestBelowIsUniformForLargeNumbersToo(t *testing.T) {
 	const n, draws = 3 << 62, 30000
 	counts := [3]int{}
-	r := random{2}
+	r := Rand{2}
 	for range draws {
-		counts[r.below(n)>>62]++
+		counts[r.Below(n)>>62]++
 	}
 	for i, c := range counts {
 		if c < draws/3-5*82 || c > draws/3+5*82 {
@@ -54,9 +52,9 @@ func TestBelowIsUniformForLargeNumbersToo(t *testing.T) {
 func TestBelowIsUniform(t *testing.T) {
 	const n, draws = 7, 70000
 	counts := make([]int, n)
-	r := random{1}
+	r := Rand{1}
 	for range draws {
-		counts[r.below(n)]++
+		counts[r.Below(n)]++
 	}
 	for i, c := range counts {
 		// Five standard deviations of a binomial count.

@@ -1,4 +1,4 @@
-package data
+package pack
 
 import "iter"
 
@@ -10,7 +10,7 @@ import "iter"
 // all). A prompt that leaves no room in a sequence is skipped.
 func (d *Dataset) Exchanges() iter.Seq2[[]int32, []int32] {
 	return func(yield func(prompt, reply []int32) bool) {
-		if d.file.onlyText() {
+		if d.file.OnlyText() {
 			return
 		}
 		for _, doc := range d.shuffledDocs(0) {
@@ -21,7 +21,7 @@ func (d *Dataset) Exchanges() iter.Seq2[[]int32, []int32] {
 			b := d.file.branches(doc)
 			prompt, reply := make([]int32, b.depth(from)), make([]int32, to-from)
 			b.copyAncestors(prompt, from)
-			d.file.copy(reply, doc, from)
+			d.file.Copy(reply, doc, from)
 			if !yield(prompt, reply) {
 				return
 			}
@@ -31,11 +31,11 @@ func (d *Dataset) Exchanges() iter.Seq2[[]int32, []int32] {
 
 // lastReply returns the range of the reply that Exchanges yields, or zeros if there is none.
 func (d *Dataset) lastReply(doc int32) (from, to int64) {
-	end, limit := d.file.length(doc), int64(d.length)
-	if d.file.pairs {
-		end = d.file.entry(doc).branch
+	end, limit := d.file.Length(doc), int64(d.length)
+	if d.file.Pairs {
+		end = d.file.Entry(doc).Branch
 	}
-	masked := func(i int64) bool { return d.file.token(doc, i)&noLoss != 0 }
+	masked := func(i int64) bool { return d.file.Token(doc, i)&NoLoss != 0 }
 	b := d.file.branches(doc)
 	for i := int64(1); i < end && masked(0); i++ {
 		start := i

@@ -1,4 +1,4 @@
-package data
+package pack
 
 import (
 	"slices"
@@ -22,7 +22,7 @@ func (p streamPacker) order(number int) *epoch {
 	for docs := range slices.Chunk(e.docs, markEvery) {
 		e.marks = append(e.marks, at)
 		for _, doc := range docs {
-			at += p.file.length(doc)
+			at += p.file.Length(doc)
 		}
 	}
 	return e
@@ -33,8 +33,8 @@ func (p streamPacker) order(number int) *epoch {
 func (p streamPacker) locate(e *epoch, position int64) (i int, offset int64) {
 	mark := sort.Search(len(e.marks), func(i int) bool { return e.marks[i] > position }) - 1
 	i, offset = mark*markEvery, position-e.marks[mark]
-	for ; i < len(e.docs) && offset >= p.file.length(e.docs[i]); i++ {
-		offset -= p.file.length(e.docs[i])
+	for ; i < len(e.docs) && offset >= p.file.Length(e.docs[i]); i++ {
+		offset -= p.file.Length(e.docs[i])
 	}
 	return i, offset
 }
@@ -52,14 +52,14 @@ func (p streamPacker) read(e *epoch, pack int, dst Pack) (filled int) {
 	i, skip := p.locate(e, int64(pack)*int64(p.length))
 	for ; filled < p.length && i < len(e.docs); i, skip = i+1, 0 {
 		doc := e.docs[i]
-		left := p.file.length(doc) - skip
+		left := p.file.Length(doc) - skip
 		n := int(min(left, int64(p.length-filled)))
-		p.file.copy(dst.IDs[filled:filled+n], doc, skip)
+		p.file.Copy(dst.IDs[filled:filled+n], doc, skip)
 		dst.setDocument(filled, n)
 		filled += n
 		if int64(n) < left {
 			// The document continues in another pack, so its next token is still a target.
-			p.file.copy(dst.Targets[filled-1:filled], doc, skip+int64(n))
+			p.file.Copy(dst.Targets[filled-1:filled], doc, skip+int64(n))
 		}
 	}
 	return filled

@@ -1,4 +1,4 @@
-package data
+package pack
 
 // countingSort returns items in stable order of a small non-negative key.
 func countingSort(items []int32, key func(item int32) int32) []int32 {
@@ -26,13 +26,4 @@ func offsets(counts []int) []int {
 		starts[k] = starts[k-1] + counts[k-1]
 	}
 	return starts
-}
-
-// identity returns 0, 1, ..., n-1.
-func identity(n int) []int32 {
-	order := make([]int32, n)
-	for i := range order {
-		order[i] = int32(i)
-	}
-	return order
 }

@@ -1,4 +1,4 @@
-package data
+package pack
 
 import (
 	"fmt"
@@ -21,7 +21,7 @@ func (d *Dataset) cuts() iter.Seq2[int32, textCuts] {
 		if _, streamed := d.packer.(streamPacker); streamed {
 			var position int64
 			for _, doc := range d.epoch(0).docs {
-				n := d.file.length(doc)
+				n := d.file.Length(doc)
 				if !yield(doc, textCuts{n, length - position%length, length}) {
 					return
 				}
@@ -29,9 +29,9 @@ func (d *Dataset) cuts() iter.Seq2[int32, textCuts] {
 			}
 			return
 		}
-		for doc := range d.file.entries(d.ownDocs()) {
+		for doc := range d.Entries() {
 			if d.file.isText(doc) && !d.file.isContinuation(doc) &&
-				!yield(doc, textCuts{d.file.storedEntry(doc).tokens, length - 1, length - 1}) {
+				!yield(doc, textCuts{d.file.storedEntry(doc).Tokens, length - 1, length - 1}) {
 				return
 			}
 		}
@@ -73,7 +73,7 @@ func (d *Dataset) describeCuts() (lines string) {
 	}
 	if n.longCuts > 0 {
 		lines += fmt.Sprintf("\n  split%s: %s longer than a sequence, into %d pieces", d.whenCut(), text.Count(n.long, "document"), n.long+n.longCuts)
-		if d.file.examples {
+		if d.file.Examples {
 			lines += ", which count as examples"
 		}
 	}
@@ -82,7 +82,7 @@ func (d *Dataset) describeCuts() (lines string) {
 
 // whenCut qualifies cuts that move from one epoch to the next.
 func (d *Dataset) whenCut() string {
-	if d.shuffle && !d.file.examples {
+	if d.shuffle && !d.file.Examples {
 		return " in the first epoch"
 	}
 	return ""
@@ -100,14 +100,14 @@ func (d *Dataset) describeCut(c textCuts) string {
 // A warning needs at least minCutRows cut rows, and one in cutRowsShare.
 const minCutRows, cutRowsShare = 5, 20
 
-// warnOfCutRows warns if the documents are mostly rows that fit a sequence, and many of them are cut.
+// WarnOfCutRows warns if the documents, which are rows, mostly fit a sequence, and many of them are cut.
 // Such rows are often formatted examples, whose answers are then trained without their questions.
-func (d *Data) warnOfCutRows(set *Dataset, log func(string, ...any)) {
-	if d.file.examples || 2*d.Stats.TextRows <= d.Stats.Documents {
+func (d *Dataset) WarnOfCutRows(log func(string, ...any)) {
+	if d.file.Examples {
 		return
 	}
-	if n := set.countCuts(); n.short > n.long && n.shortCut >= max(minCutRows, (n.short+n.long)/cutRowsShare) {
+	if n := d.countCuts(); n.short > n.long && n.shortCut >= max(minCutRows, (n.short+n.long)/cutRowsShare) {
 		log("warning: %d of %d rows "+text.CutRows+"%s, so their ends do not see their starts; set data.whole_rows to true to keep them whole",
-			n.shortCut, n.short+n.long, set.whenCut())
+			n.shortCut, n.short+n.long, d.whenCut())
 	}
 }

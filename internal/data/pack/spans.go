@@ -1,4 +1,4 @@
-package data
+package pack
 
 // SourceSpan is the positions [Start, End) of a pack that hold one document's targets or, of a
 // preference pair, the chosen answer's.
@@ -11,7 +11,7 @@ type SourceSpan struct {
 // Sources is the number of Settings.Sources from which the set was held out. It is 0 for a
 // training set, and for one from Settings.Validation.
 func (d *Dataset) Sources() int {
-	if n := len(d.mixture) - 1; n > 0 && len(d.mixture.part(d.docs, n)) == 0 {
+	if n := len(d.file.mixture) - 1; n > 0 && !d.shuffle && len(d.file.mixture.part(d.docs, n)) == 0 {
 		return n
 	}
 	return 0
@@ -21,13 +21,13 @@ func (d *Dataset) Sources() int {
 func (d *Dataset) SourceSpans(pack int) (spans []SourceSpan) {
 	if d.HasPairs() {
 		for _, p := range d.AppendPairs(nil, 0, pack) {
-			spans = append(spans, SourceSpan{d.mixture.rangeOf(d.docs[p.Index]), p.Start, p.Branch, p.ChosenTargets})
+			spans = append(spans, SourceSpan{d.file.mixture.rangeOf(d.docs[p.Index]), p.Start, p.Branch, p.ChosenTargets})
 		}
 		return spans
 	}
 	e, at := d.epoch(0), 0
 	d.packer.(documentPacker).documents(e, e.pack(pack), func(doc int32, positions, targets int) {
-		spans, at = append(spans, SourceSpan{d.mixture.rangeOf(doc), at, at + positions, targets}), at+positions
+		spans, at = append(spans, SourceSpan{d.file.mixture.rangeOf(doc), at, at + positions, targets}), at+positions
 	})
 	return spans
 }
@@ -41,7 +41,7 @@ type documentPacker interface {
 func (p streamPacker) documents(e *epoch, pack int, visit func(doc int32, positions, targets int)) {
 	i, skip := p.locate(e, int64(pack)*int64(p.length))
 	for free := int64(p.length); free > 0 && i < len(e.docs); i, skip = i+1, 0 {
-		left := p.file.length(e.docs[i]) - skip
+		left := p.file.Length(e.docs[i]) - skip
 		visit(e.docs[i], int(min(left, free)), int(min(left-1, free)))
 		free -= left
 	}
