@@ -219,15 +219,10 @@ func indexTask(ctx context.Context, s Settings, task TaskRows, t *tokenizer.Toke
 	if len(task.Path) == 0 {
 		return taskIndex{heldOut: task.HeldOut}
 	}
-	asTask := task.Settings(ctx, s)
-	asTask.Holdout = holdOutAll
-	asTask.MaxBytes = 0
+	asTask := task.Settings(ctx, s).forEvaluation()
 	asTask.BadRows = skipBadRows
+	s = s.forEvaluation()
 	s.Path = task.Path
-	s.Sources = nil
-	s.Validation = nil
-	s.Holdout = holdOutAll
-	s.MaxBytes = 0
 	s.Format = FormatAuto
 	s.Rows = FormatAuto
 	s.Include = nil

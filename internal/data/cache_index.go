@@ -32,23 +32,19 @@ type index struct {
 // It stores the held-out split and the image table in the cache. For random data, or if the cache is
 // read-only, it returns nil, which makes those processes prepare as usual.
 func (d *Data) Index() []byte {
+	x := index{Trained: d.trained, Fingerprint: d.Fingerprint, Stats: d.Stats, Findings: d.findings}
 	if p := d.Prompts; p != nil && p.cacheKey != [32]byte{} {
-		x := index{
-			Key: p.cacheKey, Fingerprint: d.Fingerprint, Stats: d.Stats,
-			Findings: d.findings, MaxID: d.MaxID, Split: p.describeSplit(),
+		x.Key, x.MaxID, x.Split = p.cacheKey, d.MaxID, p.describeSplit()
+	} else if d.cacheDir == "" {
+		return nil
+	} else {
+		c := cache{dir: d.cacheDir}
+		images, err := c.saveImages(d.Images)
+		if err != nil || atomicfile.EnsureContent(c.splitPath(d.Fingerprint), *d.held, 0o644) != nil {
+			return nil
 		}
-		text, _ := json.Marshal(x) // cannot fail
-		return text
+		x.Key, x.Images = d.File.Key, images
 	}
-	if d.cacheDir == "" {
-		return nil
-	}
-	c := cache{dir: d.cacheDir}
-	images, err := c.saveImages(d.Images)
-	if err != nil || atomicfile.EnsureContent(c.splitPath(d.Fingerprint), *d.held, 0o644) != nil {
-		return nil
-	}
-	x := index{Key: d.File.Key, Trained: d.trained, Fingerprint: d.Fingerprint, Stats: d.Stats, Findings: d.findings, Images: images}
 	text, _ := json.Marshal(x) // cannot fail
 	return text
 }

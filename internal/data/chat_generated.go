@@ -6,17 +6,11 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
-	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
 
 // encodeGeneratedChat tokenizes a rendered prompt and its reply, which ends with the template's stop token.
 func (b *builder) encodeGeneratedChat(x *batch, d *document) []int32 {
-	ids := b.encoder.Encode(x.scratch[:0], d.Prompt)
-	if b.settingsOf(d).Loss != lossOnAll {
-		for i := range ids {
-			ids[i] |= pack.NoLoss
-		}
-	}
+	ids := b.maskPrompt(d, b.encoder.Encode(x.scratch[:0], d.Prompt))
 	prompt := len(ids)
 	ids = append(b.encoder.Encode(ids, d.Text), b.replyEnd())
 	x.replies = append(x.replies, chat.Span{Start: prompt, End: len(ids)})

@@ -320,7 +320,7 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 			f.counts.leaveOut(rowcount.NotSampled, 1)
 			continue
 		}
-		d = rowDocument(f, row)
+		d = document{Row: row, file: f}
 		if p.decoded != nil {
 			d = p.decoded.doc
 		}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
-	"github.com/gofsdp/gofsdp/internal/data/rows"
 )
 
 // document is a row or a text file. A long text file arrives in several pieces.
@@ -38,11 +37,6 @@ type document struct {
 	hash     [sha256.Size]byte // of the contents
 	splitKey uint64            // decides whether the document is held out
 	tail     bool              // the held-out end of a text file
-}
-
-// rowDocument returns the document that a row is decoded into.
-func rowDocument(f *file, row rows.Row) document {
-	return document{Row: row, file: f}
 }
 
 // rejectedSide returns the rejected example of a pair. It shares its messages with d.

@@ -123,13 +123,8 @@ func (b *builder) encode(x *batch, d *document) ([]int32, error) {
 		return b.encodeGeneratedChat(x, d), nil
 	case d.Kind == rowdecode.PromptCompletion:
 		// The prompt is tokenized on its own, as it is at inference time.
-		ids = b.encoder.EncodeDocument(ids, d.Prompt)
+		ids = b.maskPrompt(d, b.encoder.EncodeDocument(ids, d.Prompt))
 		prompt := len(ids)
-		if b.settingsOf(d).Loss != lossOnAll {
-			for i := range ids {
-				ids[i] |= pack.NoLoss
-			}
-		}
 		ids = b.encoder.Encode(ids, text)
 		ended, x.replies = len(ids) > prompt, append(x.replies, chat.Span{Start: prompt, End: len(ids)})
 	case d.continued:
@@ -141,6 +136,15 @@ func (b *builder) encode(x *batch, d *document) ([]int32, error) {
 		return ids, nil
 	}
 	return append(ids, b.endOfText), nil
+}
+
+func (b *builder) maskPrompt(d *document, ids []int32) []int32 {
+	if b.settingsOf(d).Loss != lossOnAll {
+		for i := range ids {
+			ids[i] |= pack.NoLoss
+		}
+	}
+	return ids
 }
 
 // encodeChat tokenizes a chat. If all its tokens are trained on, it has no prompts, and is rendered whole.

@@ -1,8 +1,6 @@
 package data
 
 import (
-	"bytes"
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,37 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/boxes"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
-	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
-
-// hasPixelBoxes reports whether the model in dir gives boxes in pixels of the resized image. An adapter
-// has no config.json, so its processor's class decides.
-func hasPixelBoxes(dir string) bool {
-	family := hfcache.ModelType(dir)
-	namesQwen25VL := func(file string) bool {
-		return bytes.Contains(hfcache.Reader(dir)(file), []byte(`"Qwen2_5_VLProcessor"`))
-	}
-	if family == "" && slices.ContainsFunc(hfcache.ProcessorFiles, namesQwen25VL) {
-		family = visionfamily.Qwen25VL
-	}
-	return visionfamily.Of(family).PixelBoxes
-}
-
-// boxFault counts the rows that have one fault, and describes the first.
-type boxFault struct {
-	rows  int
-	first string
-}
-
-func (f *boxFault) merge(other boxFault) {
-	f.rows += other.rows
-	f.first = cmp.Or(f.first, other.first)
-}
-
-func (f *boxFault) add(format string, args ...any) {
-	f.merge(boxFault{1, fmt.Sprintf(format, args...)})
-}
 
 // minRoundedIoU is the overlap that a box in pixels must keep when its image's sides are rounded to whole tokens.
 const minRoundedIoU = 0.7
@@ -48,14 +16,14 @@ const minRoundedIoU = 0.7
 // boxAudit finds the rows whose boxes or points do not suit the model's coordinates.
 type boxAudit struct {
 	rows      int // with coordinates, not counting a doubtful pair unless it is converted
-	outside   boxFault
-	malformed boxFault
+	outside   tally
+	malformed tally
 
-	fractions boxFault
-	resized   boxFault // without data.images.coordinates
+	fractions tally
+	resized   tally // without data.images.coordinates
 
 	// With that key: what is converted on little evidence, and what is left.
-	inProse, leftInAnswer, leftInText, leftInPrompt boxFault
+	inProse, leftInAnswer, leftInText, leftInPrompt tally
 }
 
 func (a *boxAudit) merge(other boxAudit) {
@@ -71,9 +39,9 @@ func (a *boxAudit) merge(other boxAudit) {
 }
 
 // noteShape counts a row once, with the first shape that it has.
-func (f *boxFault) noteShape(d *document, t shapedText, s boxes.Shape) {
+func (f *tally) noteShape(d *document, t shapedText, s boxes.Shape) {
 	if f.rows == 0 {
-		f.add("%#q in %s", s.Excerpt(*t.text), d.Row.Where())
+		*f = tally{1, fmt.Sprintf("%#q in %s", s.Excerpt(*t.text), d.Row.Where())}
 	}
 }
 
@@ -141,7 +109,7 @@ func (a *boxAudit) addShapes(t *ImageTable, unit string, d *document, found []bo
 	}
 	for _, s := range found {
 		if b, isBox := s.Box(); isBox && b.Area() == 0 && (unit != "" || s.Notation >= boxes.Named) {
-			a.malformed.add("%s", d.Row.Where())
+			a.malformed.add(d.Row)
 			break
 		}
 	}
@@ -181,16 +149,16 @@ func (a *boxAudit) checkUnit(t *ImageTable, unit string, d *document, found []bo
 		if unit == boxes.Pixels || unit == "" && t.pixelBoxes {
 			size = fmt.Sprintf(" for a size of %gx%g", limit[0], limit[1])
 		}
-		a.outside.add("%g%s in %s", x, size, d.Row.Where())
+		a.outside.merge(tally{1, fmt.Sprintf("%g%s in %s", x, size, d.Row.Where())})
 	}
 	if unit != boxes.Fractions && boxes.AreFractions(found) {
-		a.fractions.add("%s", d.Row.Where())
+		a.fractions.add(d.Row)
 		return
 	}
 	for _, m := range d.images {
 		if unit == "" && t.pixelBoxes && t.displaces(m.Image, found) {
 			width, height := t.resizedSize(m.Image)
-			a.resized.add("from %dx%d to %dx%d in %s", m.Width, m.Height, width, height, d.Row.Where())
+			a.resized.merge(tally{1, fmt.Sprintf("from %dx%d to %dx%d in %s", m.Width, m.Height, width, height, d.Row.Where())})
 			return
 		}
 	}
@@ -219,19 +187,14 @@ func (r columnReport) reportCoordinates(a boxAudit, total int) {
 	if a.rows == 0 {
 		return
 	}
-	report := func(log func(string, ...any), f boxFault, fault, advice string) {
-		if f.rows > 0 {
-			log("warning: %s in %d of %s, such as %s; %s", fault, f.rows, of, f.first, advice)
-		}
-	}
-	warn := func(f boxFault, fault, advice string) { report(r.log, f, fault, advice) }
+	warn := func(f tally, fault, advice string) { f.report(r.log, "warning: "+fault, of, advice) }
 	// A unit that most rows do not fit makes their coordinates useless.
-	checkUnit := func(f boxFault, fault, advice string) {
+	checkUnit := func(f tally, fault, advice string) {
 		log := r.log
 		if 2*f.rows > a.rows {
 			log = r.gate(AllowWrongUnit)
 		}
-		report(log, f, fault, advice)
+		f.report(log, "warning: "+fault, of, advice)
 	}
 	warn(a.malformed, "a box has no area, so that no reply can match it,", "write its top left and bottom right corner, and not its width and height")
 	checkUnit(a.fractions, "all boxes and points are between 0 and 1",

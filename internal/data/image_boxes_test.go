@@ -62,7 +62,7 @@ func TestAdapterHasPixelBoxesOfItsProcessor(t *testing.T) {
 		must(t, hubmodel.WriteVL(dir, family))
 		must(t, hubmodel.AddImageSupport(dir))
 		must(t, os.Remove(filepath.Join(dir, "config.json")))
-		if got := hasPixelBoxes(dir); got != want {
+		if got := visionDesign(dir).PixelBoxes; got != want {
 			t.Errorf("%s: got %t", family, got)
 		}
 	}

@@ -3,7 +3,6 @@ package data
 import (
 	"crypto/sha256"
 	"fmt"
-	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -43,9 +42,7 @@ func (s Settings) listClassFolder(dir string, w *walker, use dataset.Use, log fu
 		return nil, err
 	}
 	list := filepath.Join(c.dir, fmt.Sprintf("classes-%.8x.jsonl", sha256.Sum256(append([]byte(realPath(dir)), content...))))
-	if err = os.MkdirAll(c.dir, 0o755); err == nil {
-		err = atomicfile.EnsureContent(list, content, 0o644)
-	}
+	err = atomicfile.EnsureContent(list, content, 0o644)
 	return []file{{name: dir, path: list, size: int64(len(content)), imageDir: dir}}, err
 }
 

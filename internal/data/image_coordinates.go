@@ -246,17 +246,12 @@ func (r columnReport) reportConversion(a boxAudit, total int) {
 	} else if !r.Unanswered {
 		r.log("warning: data.images.coordinates has no effect, because none of %s has an image with a box or point; write them as in [x1, y1, x2, y2] or (x, y)", of)
 	}
-	report := func(f boxFault, finding, advice string) {
-		if f.rows > 0 {
-			r.log("%s in %d of %s, such as %s; %s", finding, f.rows, of, f.first, advice)
-		}
-	}
-	report(a.inProse, "data: bare numbers in sentences are converted as coordinates", "if they are transcribed text, put that in double quotes")
-	report(a.leftInAnswer, "warning: numbers in an answer that could be coordinates are not converted",
+	a.inProse.report(r.log, "data: bare numbers in sentences are converted as coordinates", of, "if they are transcribed text, put that in double quotes")
+	a.leftInAnswer.report(r.log, "warning: numbers in an answer that could be coordinates are not converted", of,
 		"if they are on the image, write them as "+qwenNotation)
-	report(a.leftInText, "warning: numbers inside transcribed, quoted or typed text are not converted",
+	a.leftInText.report(r.log, "warning: numbers inside transcribed, quoted or typed text are not converted", of,
 		"if they are on the image, write them outside that text, as "+qwenNotation)
-	report(a.leftInPrompt, "warning: examples and unclear numbers in a prompt are not converted",
+	a.leftInPrompt.report(r.log, "warning: examples and unclear numbers in a prompt are not converted", of,
 		"if they are on the image, write them in a row's user message as "+qwenNotation)
 	if r.TrainsOnPrompts && !r.settings.BuiltinRewards && unit != modelUnit {
 		rowWidth := map[string]string{boxes.Pixels: " * image_sizes[i][0][0]", boxes.Thousandths: " * 1000"}[unit]

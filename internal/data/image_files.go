@@ -18,10 +18,7 @@ import (
 // errors, which opening the data reports.
 func (s Settings) listImageRows(ctx context.Context) *corpus {
 	maxBytes := s.MaxBytes
-	s.Sources = nil
-	s.Validation = nil
-	s.MaxBytes = 0
-	s.Holdout = holdOutAll
+	s = s.forEvaluation()
 	s.BadRows = skipBadRows
 	s.ChatTemplate = ""
 	x, err := newDecoder(s, nil)
@@ -85,12 +82,19 @@ func (s Settings) VisitFileNames(ctx context.Context, visit func(string)) bool {
 func peekAll(names []string) (use, peek []string) { return nil, names }
 
 // HasImages reports whether a local row of s.Path has an image or a video that a run would read.
-func (s Settings) HasImages(ctx context.Context) (found bool) {
+func (s Settings) HasImages(ctx context.Context) bool { return s.hasMedia(ctx, false) }
+
+// HasVideoFiles reports whether a local row names a video file, which need not be on this machine.
+func (s Settings) HasVideoFiles(ctx context.Context) bool { return s.hasMedia(ctx, true) }
+
+func (s Settings) hasMedia(ctx context.Context, onlyVideoFiles bool) (found bool) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	s.eachImage(ctx, func(imageref.Root, imageref.Source) {
-		found = true
-		stop()
+	s.eachImage(ctx, func(_ imageref.Root, source imageref.Source) {
+		if source.IsVideoFile || !onlyVideoFiles {
+			found = true
+			stop()
+		}
 	})
 	return found
 }

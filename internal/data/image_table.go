@@ -77,7 +77,7 @@ func NewImageTable(s Settings) *ImageTable {
 	t := &ImageTable{settings: s.Images, cacheDir: s.CacheDir, byHash: map[[sha256.Size]byte]*imageFile{}, byPath: map[string]*imageFile{}}
 	t.videos, t.files = s.Videos.withDefaults(), newVideoFiles(s.CacheDir, s.Videos.DecodeGigapixels*1e9)
 	t.timing = sync.OnceValue(func() videoTiming { return readVideoTiming(s.Images.ModelDir) })
-	t.pixelBoxes = hasPixelBoxes(s.Images.ModelDir)
+	t.pixelBoxes = visionDesign(s.Images.ModelDir).PixelBoxes
 	t.processor = sync.OnceValues(func() (pixels.Processor, error) {
 		p, err := pixels.LoadProcessor(s.Images.ModelDir)
 		if err != nil {

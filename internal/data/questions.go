@@ -93,10 +93,7 @@ func (r QuestionReader) Read(ctx context.Context, s Settings, t *tokenizer.Token
 
 // Prompts is Read, with the Input that reward functions and environments receive.
 func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.Tokenizer) iter.Seq2[Prompt, error] {
-	s.Sources = nil
-	s.Validation = nil
-	s.MaxBytes = 0
-	s.Holdout = holdOutAll
+	s = s.forEvaluation()
 	if s.Template.Completion != "" {
 		s.Template.Chosen, s.Template.Rejected = "", ""
 	}

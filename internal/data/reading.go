@@ -85,12 +85,16 @@ type rowShape struct {
 // maxProbedRows is the number of bad rows after which firstRow gives up.
 const maxProbedRows = 32
 
+// forEvaluation returns settings that read all of s.Path, and nothing else, as held-out rows.
+func (s Settings) forEvaluation() Settings {
+	s.Sources, s.Validation = nil, nil
+	s.MaxBytes, s.Holdout = 0, holdOutAll
+	return s
+}
+
 // firstRow describes the first document of s.Path that s can read.
 func (s Settings) firstRow(ctx context.Context, forLoss bool) (shape rowShape) {
-	s.Sources = nil
-	s.Validation = nil
-	s.MaxBytes = 0
-	s.Holdout = holdOutAll
+	s = s.forEvaluation()
 	s.BadRows = skipBadRows
 	s.ChatTemplate = ""
 	c, err := newCorpus(ctx, s, nil, nil)

@@ -42,6 +42,13 @@ func (t *tally) merge(other tally) {
 	t.first = cmp.Or(t.first, other.first)
 }
 
+// report logs a finding in t of all rows, if there are any.
+func (t tally) report(log func(string, ...any), finding, of, advice string) {
+	if t.rows > 0 {
+		log("%s in %d of %s, such as %s; %s", finding, t.rows, of, t.first, advice)
+	}
+}
+
 // add counts a row, given the result of decoding it.
 func (n *rowCounts) add(d *document, err error) {
 	switch {
@@ -148,8 +155,8 @@ func (n rowCounts) report(r *reporter) {
 			log("warning: "+warning, fmt.Sprintf("%d of %s", t.rows, of), t.first)
 		}
 	}
-	if t := n.noPrompt; t.rows > 0 && !r.enforces(AllowBadPrompts) {
-		log("warning: the prompt is blank in %d of %s, such as %s; they are used as they are, so remove them or fill it in", t.rows, of, t.first)
+	if !r.enforces(AllowBadPrompts) {
+		n.noPrompt.report(log, "warning: the prompt is blank", of, "they are used as they are, so remove them or fill it in")
 	}
 	if t := n.rendered; t.rows > 0 {
 		r.gateIfCommon(AllowTemplateMismatch, t.rows, total)("warning: the prompt looks like a rendered chat in %d of %s, such as %s, and the chat template wraps it again:\n"+

@@ -165,7 +165,7 @@ func (b *decodeBatch) decode(f *file, chosen rowdecode.Layout, hashWords bool) {
 	})
 	for i := range b.rows {
 		r := &b.rows[i]
-		r.doc = rowDocument(f, r.row)
+		r.doc = document{Row: r.row, file: f}
 		r.ok = r.err == nil && x.DecodeOrdinary(&r.doc.Document, x.Layouts[own])
 		if !r.ok {
 			continue

@@ -48,3 +48,58 @@ func (b badRows) report(r *reporter) {
 		r.logOnce("", text.SkippedRows+"%s; the first is %v", text.Count(b.count, "bad row"), b)
 	}
 }
+
+// skipProbe delays the error of a row that cannot be rendered or tokenized, until the rows
+// after it show whether data.bad_rows would help. judgeFiles does the same for decoding.
+type skipProbe struct {
+	failure     error // of the first bad row
+	file        *file // of that row, or else of the latest
+	usable, bad int   // rows of file's dataset
+	probed      int   // rows since the failure
+}
+
+// add counts a row of f, whose err is nil or a skippableError. It reports whether the pass should now end with p.err.
+func (p *skipProbe) add(f *file, err error) (done bool) {
+	if p.file != nil && (f.source != p.file.source || f.validation != p.file.validation) {
+		if p.failed() {
+			return true
+		}
+		*p = skipProbe{}
+	}
+	failure, isBad := err.(skippableError)
+	if isBad {
+		p.bad++
+	} else {
+		p.usable++
+	}
+	if p.failed() {
+		p.probed++
+		return p.probed >= rowsAfterFailure
+	}
+	p.file = f
+	p.failure = failure.cause
+	return false
+}
+
+func (p *skipProbe) failed() bool { return p.failure != nil }
+
+// err returns the first bad row's error, or nil. It advises skipping only if at least half of the rows were usable.
+func (p *skipProbe) err() error {
+	if !p.failed() {
+		return nil
+	}
+	return skippableError{cause: p.failure, futile: p.usable < p.bad}
+}
+
+// blamedErr is err with the config key of the row's file.
+func (p *skipProbe) blamedErr() error {
+	if !p.failed() {
+		return nil
+	}
+	return p.file.blame(p.err())
+}
+
+func isSkippable(err error) bool {
+	_, ok := err.(skippableError)
+	return ok
+}

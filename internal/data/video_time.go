@@ -21,19 +21,24 @@ type videoTiming struct {
 	maxPositions    int
 }
 
-// readVideoTiming reads the model in dir, with transformers' defaults. An adapter has no config.json, so its processor's class decides.
-func readVideoTiming(dir string) videoTiming {
+// visionDesign describes the model in dir. An adapter has no config.json, so its processor's class decides.
+func visionDesign(dir string) visionfamily.Design {
 	read, family := hfcache.Reader(dir), hfcache.ModelType(dir)
-	for name, class := range map[string]string{visionfamily.Qwen25VL: `"Qwen2_5_VLProcessor"`, visionfamily.Qwen2VL: `"Qwen2VLProcessor"`} {
-		namesClass := func(file string) bool { return bytes.Contains(read(file), []byte(class)) }
+	for _, known := range [][2]string{{visionfamily.Qwen25VL, `"Qwen2_5_VLProcessor"`}, {visionfamily.Qwen2VL, `"Qwen2VLProcessor"`}} {
+		namesClass := func(file string) bool { return bytes.Contains(read(file), []byte(known[1])) }
 		if family == "" && slices.ContainsFunc(hfcache.ProcessorFiles, namesClass) {
-			family = name
+			family = known[0]
 		}
 	}
-	config := gjson.ParseBytes(read(hfcache.ConfigFile))
+	return visionfamily.Of(family)
+}
+
+// readVideoTiming reads the model in dir, with transformers' defaults.
+func readVideoTiming(dir string) videoTiming {
+	config := gjson.ParseBytes(hfcache.Reader(dir)(hfcache.ConfigFile))
 	positions := cmp.Or(config.Get("text_config.max_position_embeddings").Int(), config.Get("max_position_embeddings").Int(), 32768)
 	return videoTiming{
-		time:            visionfamily.Of(family).VideoTime,
+		time:            visionDesign(dir).VideoTime,
 		tokensPerSecond: cmp.Or(config.Get("vision_config.tokens_per_second").Num, 4),
 		maxPositions:    int(positions),
 	}

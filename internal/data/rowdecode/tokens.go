@@ -28,12 +28,6 @@ type Tokens struct {
 	ImageTokens []int
 }
 
-// IsTokenized reports whether the layout reads token ids.
-func (l Layout) IsTokenized() bool {
-	return l.Name == columns.TokenRows ||
-		slices.ContainsFunc(columns.TokenPairLayouts, func(pair columns.Layout) bool { return slices.Equal(pair.Columns(), l.Columns) })
-}
-
 func (x *Decoder) tokenPairLayouts() (all []Layout) {
 	for _, l := range columns.TokenPairLayouts {
 		all = append(all, Layout{l.Name, l.Columns(), func(d *Document) error { return x.decodeTokenPair(d, l) }})
