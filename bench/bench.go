@@ -9,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/train"
@@ -155,7 +156,7 @@ func computeLabel(gpu bool, threads int) string {
 	if gpu {
 		return "a GPU"
 	}
-	return train.Number(threads, "thread")
+	return text.Count(threads, "thread")
 }
 
 func (b *bench) limits(threads int, l Limits) (Machine, error) {

@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/collective"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 // CollectiveSettings configures the collectives benchmark. Cases are numbered by mesh,
@@ -180,10 +180,10 @@ func (s *CollectiveSettings) Check(info device.Info) error {
 	switch {
 	case len(errs) > 0 || info.Memory == 0 || need <= info.Memory:
 	case onGPU(info):
-		errs = append(errs, fmt.Errorf("bench: collectives need %s of memory per GPU, but %s has %s; use smaller sizes", train.Bytes(need), info.Name, train.Bytes(info.Memory)))
+		errs = append(errs, fmt.Errorf("bench: collectives need %s of memory per GPU, but %s has %s; use smaller sizes", text.Bytes(need), info.Name, text.Bytes(info.Memory)))
 	default:
 		errs = append(errs, fmt.Errorf("bench: collectives of %s need %s of memory, but this machine has %s; use fewer ranks or smaller sizes",
-			train.Number(s.Meshes.World(), "rank"), train.Bytes(need), train.Bytes(info.Memory)))
+			text.Count(s.Meshes.World(), "rank"), text.Bytes(need), text.Bytes(info.Memory)))
 	}
 	return errors.Join(errs...)
 }
@@ -216,7 +216,7 @@ func (s *CollectiveSettings) Measure(ctx context.Context, m *Member) (err error)
 			return err
 		}
 		if m.Rank == 0 {
-			m.Log("%s of %g MB over %s", k.name, float64(size)/(1<<20), train.Number(s.Meshes[mesh].Size(), "rank"))
+			m.Log("%s of %g MB over %s", k.name, float64(size)/(1<<20), text.Count(s.Meshes[mesh].Size(), "rank"))
 		}
 		list, err := c.measure(s.Meshes.comms(mesh, m.Ends).Gather[fsdp.Within], k, size)
 		if err != nil {

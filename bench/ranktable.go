@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 // collectiveTables writes a table for each number of ranks.
@@ -13,12 +13,12 @@ func collectiveTables(b *bytes.Buffer, list []Collective, gpu bool) {
 	for i := 0; i < len(list); {
 		ranks, t := list[i].Ranks, newTable(b)
 		if gpu {
-			fmt.Fprintf(b, "\ncollectives over NCCL, %s with one GPU each. GB/s is the bytes a rank receives over the slowest rank's time.\n\n", train.Number(ranks, "rank"))
+			fmt.Fprintf(b, "\ncollectives over NCCL, %s with one GPU each. GB/s is the bytes a rank receives over the slowest rank's time.\n\n", text.Count(ranks, "rank"))
 		} else {
 			fmt.Fprintf(b, "\ncollectives over shared memory, %s of %s. The limit is a concurrent local memory copy of the bytes\n"+
 				"that each rank reads from its peers (both phases for all-reduce); the target is 60 %% of it.\n"+
 				"An all-to-all also copies the rank's own shard, which the limit leaves out.\n\n",
-				train.Number(ranks, "rank"), train.Number(list[i].Threads, "thread"))
+				text.Count(ranks, "rank"), text.Count(list[i].Threads, "thread"))
 		}
 		row := func(cells ...string) {
 			if gpu {

@@ -6,15 +6,15 @@ import (
 	"io"
 	"text/tabwriter"
 
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // WriteTable writes the results as human-readable tables.
 func (r *Results) WriteTable(w io.Writer) error {
 	var b bytes.Buffer
 	gpu := r.Device.Kind == gpuKind
-	fmt.Fprintf(&b, "%s, %s, %s, %s\n", r.Device.Name, r.Device.ISA, train.Number(r.Host.CPUs, "CPU"), r.Host.Platform)
+	fmt.Fprintf(&b, "%s, %s, %s, %s\n", r.Device.Name, r.Device.ISA, text.Count(r.Host.CPUs, "CPU"), r.Host.Platform)
 	fmt.Fprintf(&b, "Values are medians (min–max). An operation's limit is its roofline at the measured peak FLOP/s and bandwidth.\n")
 	if len(r.Machine) > 0 {
 		b.WriteByte('\n')

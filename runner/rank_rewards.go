@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -136,7 +137,7 @@ func (r *preparedRank) summarizeRewards(ctx context.Context, sum train.Summary) 
 		r.printLine("warning: the exported file was not scored: %d of its %d episodes failed", e.Failed, e.Prompts)
 		e = train.Evaluation{}
 	}
-	line := fmt.Sprintf("held-out reward on %s: ", train.Number(after.Prompts, "prompt"))
+	line := fmt.Sprintf("held-out reward on %s: ", text.Count(after.Prompts, "prompt"))
 	if s := after.Replies; s != nil && s.Scored < after.Prompts {
 		line = fmt.Sprintf("held-out reward on the %d of %d prompts that had a score: ", s.Scored, after.Prompts)
 	}
@@ -240,7 +241,7 @@ func (c *rewardCheck) Evaluated(step int, e train.Evaluation) error {
 
 // warnOfFailedEpisodes reports each evaluation that does not count, and the first other one with failures.
 func (c *rewardCheck) warnOfFailedEpisodes(step int, e train.Evaluation) error {
-	failed := fmt.Sprintf("%d of %s failed", e.Failed, train.Number(e.Prompts, "held-out episode"))
+	failed := fmt.Sprintf("%d of %s failed", e.Failed, text.Count(e.Prompts, "held-out episode"))
 	w := record.RewardWarning{Kind: "failed_episodes", Step: step, Message: failed + ", so two steps are compared on the prompts that both scored"}
 	if e.TooManyFailed {
 		w.Kind = "failed_evaluation"

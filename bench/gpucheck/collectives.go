@@ -12,7 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/internal/backend/selftest"
-	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
@@ -31,7 +31,7 @@ func allGPUs(ctx context.Context, c *check) error {
 // multipleGPUs returns the number of usable GPUs, with a notRunError if there are fewer than two.
 func (c *check) multipleGPUs() (n int, err error) {
 	if n = len(c.joinable()); n < 2 {
-		err = notRun("needs at least 2 GPUs; this machine has %s available", train.Number(n, "GPU"))
+		err = notRun("needs at least 2 GPUs; this machine has %s available", text.Count(n, "GPU"))
 	}
 	return n, err
 }
@@ -101,7 +101,7 @@ func (c *check) collectives(ctx context.Context, n int) error {
 	if err != nil {
 		return err
 	}
-	t := c.table(fmt.Sprintf("NCCL %s on %s", library.Version(), train.Number(n, "GPU")), Column{"collective", Text}, Column{"type", Text},
+	t := c.table(fmt.Sprintf("NCCL %s on %s", library.Version(), text.Count(n, "GPU")), Column{"collective", Text}, Column{"type", Text},
 		Column{"tensor", Byte}, Column{"time", Second}, Column{"algorithm bandwidth", Rate}, Column{"bus bandwidth", Rate})
 	t.Note = "Times are those of the slowest rank. Bus bandwidth follows nccl-tests: algorithm bandwidth × 2(n−1)/n for all-reduce, × 1 for shifts and × (n−1)/n otherwise. Inputs are small integers, so sums must be exact."
 	timings := make([][]timing, n) // by rank

@@ -10,7 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -83,7 +83,7 @@ func engineAllGPUs(ctx context.Context, c *check) error {
 	if err != nil {
 		return err
 	}
-	c.parity(train.Number(n, "GPU")+", full_shard", cpu, byRank[0])
+	c.parity(text.Count(n, "GPU")+", full_shard", cpu, byRank[0])
 	for rank, list := range byRank {
 		for i := range list {
 			if list[i] != byRank[0][i] {

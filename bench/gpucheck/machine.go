@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/cuda/nvml"
 	"github.com/gofsdp/gofsdp/device"
-	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
@@ -158,7 +158,7 @@ func (c *check) withRoofline(o cuda.Options, use func(*gpu, roofline) error) err
 // add appends the table of measured peaks, which the part's other tables give fractions of.
 func (l roofline) add(c *check) {
 	t := c.table("Measured roofline limits", Column{"limit", Text}, Column{"GEMM", FLOPS}, Column{"bandwidth", Rate})
-	t.add(fmt.Sprintf("a copy of %s", train.Bytes(c.Copy)), nil, l.copy)
+	t.add(fmt.Sprintf("a copy of %s", text.Bytes(c.Copy)), nil, l.copy)
 	t.add(fmt.Sprintf("cuBLAS, bf16, %d × %d × %d", c.Edge, c.Edge, c.Edge), l.bf16, nil)
 	t.add(fmt.Sprintf("cuBLAS, f32, %d × %d × %d", c.Edge, c.Edge, c.Edge), l.f32, nil)
 }

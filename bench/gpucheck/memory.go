@@ -9,7 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/nccl"
 )
 
@@ -64,7 +64,7 @@ func memory(ctx context.Context, c *check) error {
 		off := math.Abs(float64(used-sum)) / float64(used)
 		c.metric("memory off, "+source, off)
 		if !(off <= memoryTolerance) {
-			c.fail("the components add up to %s, but %s reports %s in use: a difference of %.1f %%, tolerance %.0f %%", train.Bytes(sum), source, train.Bytes(used), 100*off, 100*memoryTolerance)
+			c.fail("the components add up to %s, but %s reports %s in use: a difference of %.1f %%, tolerance %.0f %%", text.Bytes(sum), source, text.Bytes(used), 100*off, 100*memoryTolerance)
 		}
 	}
 	t.add("total", float64(sum), "")

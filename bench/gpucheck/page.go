@@ -7,7 +7,7 @@ import (
 	"math"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 // Page writes the result as a Markdown report.
@@ -20,7 +20,7 @@ func (r *Result) Page(out *bytes.Buffer) {
 		line("")
 	}
 	for _, d := range r.Machine.Devices {
-		line("- GPU %d: %s, sm_%d%d, %s", d.Ordinal, d.Name, d.Major, d.Minor, train.Bytes(d.Memory))
+		line("- GPU %d: %s, sm_%d%d, %s", d.Ordinal, d.Name, d.Major, d.Minor, text.Bytes(d.Memory))
 	}
 	commit, known := r.Build.Commit.Get()
 	if !known {
@@ -121,7 +121,7 @@ func cell(x any, unit Unit) string {
 	case Second:
 		return scaled(f, "s")
 	case Byte:
-		return train.Bytes(int64(f))
+		return text.Bytes(int64(f))
 	case FLOPS:
 		return scaled(f, "FLOP/s")
 	case Rate:

@@ -16,8 +16,8 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 // The names of the two variants in the PyTorch comparison.
@@ -110,7 +110,7 @@ func (c *check) compare(ctx context.Context, s Shape, sequences int, python, ver
 		for _, run := range done.Runs {
 			switch f := run.Failure; {
 			case f != nil && run.Side == pytorchVariant && f.Reason == scenario.OutOfMemory:
-				return notRun("%s ran out of memory with %s of %d tokens", pytorchVariant, train.Number(sequences, "sequence"), s.Length)
+				return notRun("%s ran out of memory with %s of %d tokens", pytorchVariant, text.Count(sequences, "sequence"), s.Length)
 			case f != nil:
 				c.fail("round %d: %s: %s: %s", round+1, run.Side, f.Reason, lastLines(f.Text, 4))
 				continue

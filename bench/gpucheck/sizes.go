@@ -6,7 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -135,7 +135,7 @@ func (s Shape) fit(memory int64) (sequences int, plan *fsdp.Plan, err error) {
 		}
 	}
 	return 0, nil, notRun("training %s with %s needs %s; the GPU has %s, and this check uses at most %.0f %% of it",
-		s.Model, train.Number(sequences, "sequence"), train.Bytes(planned), train.Bytes(memory), 100*maxMemoryFraction)
+		s.Model, text.Count(sequences, "sequence"), text.Bytes(planned), text.Bytes(memory), 100*maxMemoryFraction)
 }
 
 // checkFits returns a notRunError if a plan needs more of the GPU's memory than this check uses.
@@ -143,7 +143,7 @@ func (c *check) checkFits(plan *fsdp.Plan, work string) error {
 	planned, _ := plan.Apart()
 	if memory := c.first().Memory; float64(planned) > maxMemoryFraction*float64(memory) {
 		return notRun("%s needs %s; the GPU has %s, and this check uses at most %.0f %% of it",
-			work, train.Bytes(planned), train.Bytes(memory), 100*maxMemoryFraction)
+			work, text.Bytes(planned), text.Bytes(memory), 100*maxMemoryFraction)
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/cuda"
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 // sustained runs a large GEMM until the GPU's power and temperature are steady, and reports the throughput over time.
@@ -125,7 +125,7 @@ func training(s Shape) func(context.Context, *check) error {
 
 // title returns the table title for a training run of this model and batch size.
 func (s Shape) title(sequences int) string {
-	return fmt.Sprintf("Training %s in bf16, %s of %d tokens", s.Model, train.Number(sequences, "sequence"), s.Length)
+	return fmt.Sprintf("Training %s in bf16, %s of %d tokens", s.Model, text.Count(sequences, "sequence"), s.Length)
 }
 
 // settings returns the benchmark settings for training steps on one rank.

@@ -173,5 +173,5 @@ func (s Settings) warnOfFewSteps(set *pack.Dataset, ranks, maxEpochs int, log fu
 		remedies = append(remedies, "lower data.sequence_length")
 	}
 	log("warning: this fine-tune has only %s (%s of %s, in batches of %d), which may be too few to learn%s",
-		Number(steps, "step"), Number(s.Epochs, "epoch"), Number(set.Packs(), "sequence"), s.Batch, text.Remedies(append(remedies, fix)...))
+		text.Count(steps, "step"), text.Count(s.Epochs, "epoch"), text.Count(set.Packs(), "sequence"), s.Batch, text.Remedies(append(remedies, fix)...))
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/batch/balance"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data/pack"
@@ -50,7 +51,7 @@ func newDatasetSource(j *Job, loss packLoss) (d *datasetSource, err error) {
 	p, ranks := j.Engine.Plan, j.Engine.Plan.Mesh.Size()
 	sequences := j.Settings.paddedBatch(p.Seqs * ranks)
 	if sequences%(p.Seqs*ranks) != 0 {
-		return nil, fmt.Errorf("train.batch: %d sequences cannot be split into micro-batches of %d for %s", j.Settings.Batch, p.Seqs, Number(ranks, "rank"))
+		return nil, fmt.Errorf("train.batch: %d sequences cannot be split into micro-batches of %d for %s", j.Settings.Batch, p.Seqs, text.Count(ranks, "rank"))
 	}
 	d = &datasetSource{
 		packLoss: loss, job: j, microBatches: sequences / p.Seqs / ranks,

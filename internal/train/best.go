@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/finitejson"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 // bestStep tracks the evaluated step with the lowest loss. All steps are compared on the
@@ -155,7 +156,7 @@ func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...
 		return sum, nil
 	}
 	score, compared := r.Work.Train.objective().score, r.Work.size(r.Data).heldOut
-	measure, unit := score.name, Number(min(cmp.Or(r.Work.Train.EvalPacks, compared), compared), score.unit)
+	measure, unit := score.name, text.Count(min(cmp.Or(r.Work.Train.EvalPacks, compared), compared), score.unit)
 	better, best, worsened := "lower", "lowest", "rose"
 	mean := func(losses, terms []float64) float64 { return total(losses) / total(terms) }
 	if score.higherIsBetter {
@@ -163,7 +164,7 @@ func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...
 		mean = func(losses, terms []float64) float64 { return (0 - total(losses)) / total(terms) } // not -0
 	}
 	if sum.StoppedEarly {
-		log("stopped early after step %d: %s without a %s held-out %s (train.patience)", sum.Steps, Number(b.Stale, "evaluation"), better, measure)
+		log("stopped early after step %d: %s without a %s held-out %s (train.patience)", sum.Steps, text.Count(b.Stale, "evaluation"), better, measure)
 	}
 	if p := b.sinceStart(); p.rise() > 0 {
 		log("warning: the held-out %s was %s before training, %.4f against %.4f at the best step:\n  - lower train.lr\n  - or check the data", measure, best, mean(p.earlier, p.terms), mean(p.later, p.terms))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/pack"
 )
@@ -66,7 +67,7 @@ func (r *Run) ComputeReference(ctx context.Context, log func(string, ...any)) er
 func (ref *reference) compute(ctx context.Context, e *fsdp.Engine, steps *dealer, used int, log func(string, ...any)) error {
 	train, heldOut := ref.train, ref.heldOut
 	pairs := train.Documents() + heldOut.Documents()
-	log("reference: computing the log-probabilities of %s with the initial weights", Number(pairs, "pair"))
+	log("reference: computing the log-probabilities of %s with the initial weights", text.Count(pairs, "pair"))
 	if used < train.Packs()/2 {
 		log("reference: train.steps uses only %d of the %d training sequences; data.max_bytes limits the pairs, and so shortens this pass", used, train.Packs())
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/decode"
 )
 
@@ -45,7 +46,7 @@ func (m *DeviceMemory) Check(p *fsdp.Plan, info device.Info) error {
 			who, offload = fmt.Sprintf("stage %d of the pipeline", p.Mesh.At(p.Rank, fsdp.Within)), " or scaling.sharding.offload=optimizer"
 		}
 		return fmt.Errorf("%s needs %s of GPU memory, including %s of overhead, but %s has %s: shard over more ranks, lower train.micro_batch or data.sequence_length, set train.recompute=block%s, or use a smaller model (gofsdp plan --verbose shows the breakdown)",
-			who, Bytes(need), Bytes(m.Overhead), info.Name, Bytes(info.Memory), offload)
+			who, text.Bytes(need), text.Bytes(m.Overhead), info.Name, text.Bytes(info.Memory), offload)
 	}
 	ranks := max(m.Ranks, 1)
 	if all := int64(ranks) * host; m.Host > 0 && all > m.Host {
@@ -54,7 +55,7 @@ func (m *DeviceMemory) Check(p *fsdp.Plan, info device.Info) error {
 			fix = "set train.grpo.beta to 0, which frees two copies of the weights, " + fix
 		}
 		return fmt.Errorf("%s on this machine %s %s of host memory, but it has %s: %s",
-			Number(ranks, "rank"), map[bool]string{true: "needs", false: "need"}[ranks == 1], Bytes(all), Bytes(m.Host), fix)
+			text.Count(ranks, "rank"), map[bool]string{true: "needs", false: "need"}[ranks == 1], text.Bytes(all), text.Bytes(m.Host), fix)
 	}
 	return nil
 }

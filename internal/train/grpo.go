@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
@@ -58,7 +59,7 @@ func adviseGRPO(w Work, d *data.Data, p *fsdp.Plan, _ bool, log func(string, ...
 		log("warning: train.grpo.prompts_per_step is %d, so only that many of the %d ranks have a prompt; raise it to %d", n, ranks, ranks)
 	}
 	if size := rolloutSize(s, d); s.Steps == 0 && size.steps < minFineTuneSteps/2 {
-		log("warning: this run has only %s of %s, which may be too few to learn:\n  - raise train.epochs\n  - or set train.steps", Number(size.steps, "step"), size.shape)
+		log("warning: this run has only %s of %s, which may be too few to learn:\n  - raise train.epochs\n  - or set train.steps", text.Count(size.steps, "step"), size.shape)
 	}
 	if g := s.GRPO; g.Updates() == 1 && (isSet(g.Epsilon, grpo.DefaultEpsilon) || g.EpsilonHigh > 0) {
 		log("warning: train.grpo.epsilon and epsilon_high have no effect, because nothing is clipped with train.grpo.updates_per_rollout: 1:\n  - raise that\n  - or remove them")
@@ -84,5 +85,5 @@ func adviseGSPO(g grpo.Settings, log func(string, ...any)) {
 }
 
 func describeGRPOStep(g grpo.Settings) string {
-	return fmt.Sprintf("%s × %d completions", Number(g.PromptsPerStep, "prompt"), g.NumGenerations)
+	return fmt.Sprintf("%s × %d completions", text.Count(g.PromptsPerStep, "prompt"), g.NumGenerations)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
@@ -37,10 +38,10 @@ func (r *Run) planImages(env RankEnv, log func(string, ...any)) (err error) {
 		state += fmt.Sprintf(" at a peak learning rate of %g", cmp.Or(s.Vision.LR, s.LR))
 	}
 	if videos := imagefeed.CountVideos(table); videos == 0 {
-		log("images: %s of up to %s; the vision encoder %s", Number(table.Len(), "distinct image"), Number(table.MaxTokens(), "token"), state)
+		log("images: %s of up to %s; the vision encoder %s", text.Count(table.Len(), "distinct image"), text.Count(table.MaxTokens(), "token"), state)
 	} else {
 		log("videos: %s and %s, of up to %s per pair of frames or image; the vision encoder %s",
-			Number(videos, "distinct video"), Number(table.Len()-videos, "image"), Number(table.MaxTokens(), "token"), state)
+			text.Count(videos, "distinct video"), text.Count(table.Len()-videos, "image"), text.Count(table.MaxTokens(), "token"), state)
 		r.videos = imagefeed.WatchVideos(table, o.GPU, env.Warner(log))
 	}
 	imagefeed.WarnOfLimit(r.Model.Dir, r.Work.imageLimit(), log)

@@ -6,6 +6,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
@@ -94,7 +95,7 @@ func (m resolvedModel) logNewTokens(spellings []string, d *data.Data, log func(s
 		if stored := m.base.Config.Vocab; vocab > stored {
 			rows = fmt.Sprintf("for which the vocabulary grows from %d to %d", stored, vocab)
 		}
-		log("tokenizer: %s from id %d on, %s", Number(len(ids), "new token"), ids[0], rows)
+		log("tokenizer: %s from id %d on, %s", text.Count(len(ids), "new token"), ids[0], rows)
 	}
 	if len(existing) > 0 {
 		log("note: train.new_tokens: the tokenizer already has %d of them, such as %q; those are left as they are", len(existing), existing[0])

@@ -6,6 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
@@ -174,7 +175,7 @@ func generalDecoding(maxPositions, ranks int) fsdp.Decoding {
 func CheckMemory(p *fsdp.Plan, info device.Info, ranks int) error {
 	if need := p.Bytes() * int64(ranks); info.Memory > 0 && need > info.Memory {
 		return fmt.Errorf("the run needs %s of memory and %s has %s: reduce train.micro_batch or data.sequence_length, set train.recompute to block, or use a smaller model (gofsdp plan --verbose shows the breakdown)",
-			Bytes(need), info.Name, Bytes(info.Memory))
+			text.Bytes(need), info.Name, text.Bytes(info.Memory))
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 )
@@ -160,7 +161,7 @@ func (c *Console) Evaluated(step int, e Evaluation) error { return c.print(e.lin
 
 func (e Evaluation) line(step int) string {
 	if e.Prompts > 0 {
-		prompts := Number(e.Prompts, "prompt")
+		prompts := text.Count(e.Prompts, "prompt")
 		if e.Unscored > 0 {
 			prompts = fmt.Sprintf("%d of %s", e.Prompts-e.Unscored, prompts)
 		}

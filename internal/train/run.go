@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
@@ -312,7 +313,7 @@ func (r *Run) Outline() string {
 	}
 	return fmt.Sprintf("%s parameters%s in %s, %s of %s, %s of memory%s, %s",
 		count(float64(p.Model.NumParams()+imagefeed.TowerParams(p.Options))), adapters, s.Precision,
-		Number(size.steps, "step"), size.shape, Bytes(p.Bytes()), of, describeDevices(r.Plan, r.info))
+		text.Count(size.steps, "step"), size.shape, text.Bytes(p.Bytes()), of, describeDevices(r.Plan, r.info))
 }
 
 // Describe fills in what the run knows of its record.
@@ -364,7 +365,7 @@ func describeDevices(p *fsdp.Plan, i device.Info) string {
 	case i.Threads == 0:
 		return fmt.Sprintf("%s (%s)", i.Name, i.ISA)
 	case n > 1:
-		return fmt.Sprintf("%s of %s each, %s (%s)", who, Number(i.Threads, "thread"), i.Name, i.ISA)
+		return fmt.Sprintf("%s of %s each, %s (%s)", who, text.Count(i.Threads, "thread"), i.Name, i.ISA)
 	}
-	return fmt.Sprintf("%s of %s (%s)", Number(i.Threads, "thread"), i.Name, i.ISA)
+	return fmt.Sprintf("%s of %s (%s)", text.Count(i.Threads, "thread"), i.Name, i.ISA)
 }

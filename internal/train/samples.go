@@ -11,6 +11,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
@@ -150,7 +151,7 @@ func (s *sampleSet) choose(ctx context.Context, w Work, thinking thinkingMode, l
 	const noEffect = "warning: train.sample.held_out has no effect"
 	switch {
 	case len(s.heldOut) > 0:
-		log("train.sample.held_out is %d, but the held-out data has only %s", s.HeldOut, Number(len(s.heldOut), "distinct prompt"))
+		log("train.sample.held_out is %d, but the held-out data has only %s", s.HeldOut, text.Count(len(s.heldOut), "distinct prompt"))
 	case set.Packs() == 0:
 		log("%s without held-out data; set data.holdout or data.validation", noEffect)
 	case set.IsPlainText():
@@ -186,7 +187,7 @@ func (s *sampleSet) restoreBase(encoded []byte, log func(string, ...any)) {
 		}
 	}
 	if missing > 0 {
-		log("samples: the checkpoint has no reply from before training for %d of %s", missing, Number(len(s.heldOut), "held-out prompt"))
+		log("samples: the checkpoint has no reply from before training for %d of %s", missing, text.Count(len(s.heldOut), "held-out prompt"))
 	}
 }
 
@@ -247,7 +248,7 @@ func (s *sampleSet) answer(
 		s.offered.Replies = nil
 	}
 	if s.offered.Replies == nil {
-		log("samples: answering %s %s", Number(len(s.heldOut), "held-out prompt"), when)
+		log("samples: answering %s %s", text.Count(len(s.heldOut), "held-out prompt"), when)
 	}
 	g, generate := decode.NewTextGenerator(e, s.data.Tokenizer, s.data.StopTokens(), decode.Sampler{}), s.generateReplies
 	timer.Attach(&g.Generator)
@@ -274,7 +275,7 @@ func (s *sampleSet) answer(
 	}
 	if shortened > 0 {
 		log("samples: shortened %d of %d replies to %s or fewer, because samples take at most %s; for whole replies, run gofsdp generate on the export",
-			shortened, len(replies), Number(longest, "token"), samplelimit.Rule)
+			shortened, len(replies), text.Count(longest, "token"), samplelimit.Rule)
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package train
 
 import (
 	"errors"
-	"fmt"
 	"math"
 	"math/rand/v2"
 	"strings"
@@ -106,17 +105,6 @@ func TestAMicroBatchThatNoDeviceHoldsIsRefusedBeforeItIsPlanned(t *testing.T) {
 		if err != nil && allocated > 1<<20 {
 			t.Errorf("%s: refused after allocating %d bytes", name, allocated)
 		}
-	}
-}
-
-func TestOneThingIsNotWrittenAsMany(t *testing.T) {
-	for n, want := range map[int]string{0: "0 steps", 1: "1 step", 2: "2 steps"} {
-		if got := Number(n, "step"); got != want {
-			t.Errorf("%q, want %q", got, want)
-		}
-	}
-	if got, want := Number(2, "micro-batch"), "2 micro-batches"; got != want {
-		t.Errorf("%q, want %q", got, want)
 	}
 }
 
@@ -248,17 +236,4 @@ func TestProgressElsewhereIsALineNowAndThen(t *testing.T) {
 	if strings.ContainsAny(b.String(), "\r\x1b") {
 		t.Error("control characters outside of a terminal")
 	}
-}
-
-func ExampleBytes() {
-	for _, n := range []int64{12, 2048, 1023999, 1<<20 - 512, 5 << 20, 12345678901} {
-		fmt.Println(Bytes(n))
-	}
-	// Output:
-	// 12 B
-	// 2 KiB
-	// 1000 KiB
-	// 1024 KiB
-	// 5 MiB
-	// 11.5 GiB
 }

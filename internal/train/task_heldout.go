@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/decode"
@@ -124,7 +125,7 @@ func (t *taskEvaluation) fit(ctx context.Context, e *fsdp.Engine, from *Resume, 
 		rule += fmt.Sprintf(", but at least %d short answers are scored whatever their time", rows)
 	}
 	log("task: scoring %d of %s, because the task and the samples take at most %s; train.task.limit sets the number, and gofsdp eval --held-out scores all later",
-		rows, Number(all, "held-out row"), rule)
+		rows, text.Count(all, "held-out row"), rule)
 	t.rows.Keep(rows)
 	if rows == 0 {
 		t.rows = nil

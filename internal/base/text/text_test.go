@@ -4,7 +4,8 @@ import "testing"
 
 func TestBytes(t *testing.T) {
 	for n, want := range map[int64]string{
-		0: "0 B", 1023: "1023 B", 1536: "1.5 KiB", 1000 << 20: "1000 MiB", 24 << 30: "24 GiB", 1 << 51: "2048 TiB",
+		0: "0 B", 1023: "1023 B", 1536: "1.5 KiB", 1023999: "1000 KiB", 1<<20 - 512: "1024 KiB",
+		1000 << 20: "1000 MiB", 24 << 30: "24 GiB", 1 << 51: "2048 TiB",
 	} {
 		if got := Bytes(n); got != want {
 			t.Errorf("Bytes(%d) = %q, want %q", n, got, want)
