@@ -33,7 +33,7 @@ func (r *rank) readBase(ctx context.Context, run *train.Run) (base modelcard.Bas
 	if err = errors.Join(fetchErr, err); err != nil && ctx.Err() == nil {
 		r.logf("warning: the export may lack the base model's license: %s", oneLine(err))
 	}
-	base.Layout = run.Layout()
+	base.Layout = train.NewExporter(run).Layout
 	if stored, err := model.Resolve(run.Model.Dir); err == nil && run.Plan.Adapter != nil && run.Model.Config.Vocab > stored.Config.Vocab {
 		base.ResizedVocab = run.Model.Config.Vocab
 	}
@@ -62,7 +62,8 @@ func (r *preparedRank) describeTraining(sum train.Summary, finished bool) modelc
 }
 
 // exportWithCard writes an export that includes the model card and the license files.
-func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t modelcard.Training, stream exportStream) error {
+func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t modelcard.Training) error {
+	exporter := train.NewExporter(r.run)
 	if r.start.Rank == 0 {
 		r.base.Media = r.run.Usage().Media
 		hasRecord := r.run.Data.Tokenizer != nil && !r.run.Work.Data.Random() && r.run.Usage().Fields()[usage.Key] != nil
@@ -77,10 +78,13 @@ func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t mode
 			r.base.HasExperts = r.run.Model.Config.Experts.Count > 0
 			r.base.Adapter = serving.DescribeAdapter(x.ConfigFiles()[hfcache.AdapterConfigFile])
 		}
-		r.base.NeedsRounding = r.run.Work.Train.Export != "bf16" && r.run.Rounding().NearestLoses()
-		r.run.ExportExtra = modelcard.Files(kind, r.base, t)
+		r.base.NeedsRounding = r.run.Work.Train.Export != "bf16" && exporter.Rounding.NearestLoses()
+		exporter.Extra = modelcard.Files(kind, r.base, t)
 	}
-	return r.storage.export(dir, stream)
+	if kind == modelcard.Adapter {
+		return r.storage.export(dir, exporter.WriteAdapter)
+	}
+	return r.storage.export(dir, exporter.WriteModel)
 }
 
 // addTaskToCards completes the cards of a concluded run, whose task was evaluated after the

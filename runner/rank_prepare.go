@@ -161,7 +161,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 		run:            run,
 		checkpoints:    all[0].Checkpoints,
 		base:           r.readBase(ctx, run),
-		baseType:       cmp.Or(baseType, run.Work.Train.BaseType(run.Model)),
+		baseType:       cmp.Or(baseType, run.Work.Train.BaseType(run.Model.Source)),
 	}, r.endPhase(ctx, "prepare")
 }
 
@@ -227,7 +227,7 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, l lay
 	if err != nil {
 		return run, in, err
 	}
-	if in.Config, in.Weights, err = run.ModelDigests(ctx); err != nil {
+	if in.Config, in.Weights, err = run.Model.Digests(ctx, run.Plan); err != nil {
 		return run, in, err
 	}
 	return run, in, r.recordInputs(run, in, use)

@@ -139,7 +139,7 @@ func (r *rank) checkResumedModel(run *train.Run, use modelUse) error {
 		return fmt.Errorf("model: %s has other weights than the base on which the adapter in %s was trained; restore them, or start a new run", r.cfg.Model, from.Dir)
 	case from.Parts != "" && from.Origin != nil && !sameDigest(from.Origin.Model.WeightsDigest, r.rec.Model.WeightsDigest):
 		return r.missingSource(errors.New("its weights differ"))
-	case from.Layout.NeedsSource() && !from.Layout.SameSource(run.Layout()):
+	case from.Layout.NeedsSource() && !from.Layout.SameSource(train.NewExporter(run).Layout):
 		return r.missingSource(errors.New("its vision or mtp tensors are missing or differ"))
 	case from.Origin == nil && use.renamed: // nothing identifies the weights but their name
 		return compareSettings(r.cfg, from.Settings, from.Dir, contentKeys("model")...)
@@ -169,7 +169,7 @@ func adapterState(run *train.Run) *checkpoint.Adapter {
 		return nil
 	}
 	layout := fmt.Appendln(nil, spec.Tensors(run.Model.Config.Hidden), spec.EmbedRows, spec.HeadRows)
-	return &checkpoint.Adapter{Layout: record.Hash(layout), TokenRows: run.TrainedTokens()}
+	return &checkpoint.Adapter{Layout: record.Hash(layout), TokenRows: run.Model.TokenRows}
 }
 
 // sameDigest treats all absent digests as equal, whatever the reason for their absence.

@@ -37,7 +37,7 @@ func (s *spec) routeFor(bytes int64) modelRoute {
 }
 
 func (s s3Bucket) checkSpace(run *train.Run) (retention, error) {
-	s.route = s.spec.routeFor(run.DiskBytes())
+	s.route = s.spec.routeFor(train.NewExporter(run).DiskBytes())
 	s.route.optional = run.Plan.Adapter != nil
 	var accessErr error
 	if s.route.direct && s.cfg.Run.Checkpoint.Every == "off" { // the workers may then lack credentials
@@ -47,7 +47,7 @@ func (s s3Bucket) checkSpace(run *train.Run) (retention, error) {
 	var need int64 // on the launcher's disk
 	if !s.route.direct {
 		s.skipMergeUnlessFree(run, s.spec.FreeBytes-s.spec.ReservedBytes)
-		need = run.DiskBytes()
+		need = train.NewExporter(run).DiskBytes()
 	} else if run.Plan.Adapter != nil {
 		need = 4 * run.TrainableParams()
 	}

@@ -278,7 +278,8 @@ func (s *saver) write(sum train.Summary, saved savedState, read stateReader, sta
 	shard.ExportRounding = s.cfg.Train.ExportRounding
 	shard.BaseType = s.baseType
 	shard.LiteralPattern = !s.run.Work.Resuming || s.spec.Resume.LiteralPattern
-	shard.Layout = s.run.Layout()
+	exporter := train.NewExporter(s.run)
+	shard.Layout = exporter.Layout
 	shard.Corrections = s.run.Data.Corrections()
 	shard.Data = &record.Data{Rows: s.run.RowsAfter(sum.Steps)} // the launcher adds the rest
 	shard.HasStopTokens = true
@@ -300,7 +301,7 @@ func (s *saver) write(sum train.Summary, saved savedState, read stateReader, sta
 	err := writeFile(name, func(w io.Writer) (checkpoint.File, error) { return checkpoint.WriteShard(w, name, ranges, src) })
 	if err == nil && s.start.Rank == 0 {
 		var files map[string][]byte
-		if files, err = s.run.Companions(); err == nil {
+		if files, err = exporter.Companions(); err == nil {
 			maps.Copy(files, s.checkpointNotices())
 		}
 		for name, content := range files {

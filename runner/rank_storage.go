@@ -39,7 +39,7 @@ type rankStorage interface {
 	describe([]exportDir) string
 }
 
-// exportStream writes files, on rank 0 only, as train.Run.ExportTo does.
+// exportStream writes files, on rank 0 only, as train.Exporter.WriteModel does.
 type exportStream func(create func(name string) (io.WriteCloser, error)) error
 
 func newRankStorage(r *rank) (s rankStorage) {
@@ -218,7 +218,7 @@ func (s sharedDir) checkSpace(run *train.Run) (_ retention, err error) {
 	checkpoint := checkpointBytes(run)
 	d := diskBudget{free: free + s.spec.Resume.OwnBytes, reserved: reserved, checkpoint: checkpoint}
 	s.skipMergeUnlessFree(run, d.free-reserved-int64(checkpointSlots(s.cfg.Run))*checkpoint)
-	need := run.DiskBytes()
+	need := train.NewExporter(run).DiskBytes()
 	if !s.spec.Cluster {
 		if err := record.CheckSpace(s.cfg.Run.StoragePath, need); err != nil {
 			return keepNone, err
@@ -249,7 +249,7 @@ func (s sharedDir) checkSpace(run *train.Run) (_ retention, err error) {
 
 // skipMergeUnlessFree keeps a LoRA run from exporting a merged model for which free is too little.
 func (r *rank) skipMergeUnlessFree(run *train.Run, free int64) {
-	if lora, need := &run.Work.Train.LoRA, run.DiskBytes(); run.Plan.Adapter != nil && lora.Merge && need > free {
+	if lora, need := &run.Work.Train.LoRA, train.NewExporter(run).DiskBytes(); run.Plan.Adapter != nil && lora.Merge && need > free {
 		lora.Merge = false
 		r.printf("warning: only the adapter will be exported: with the merged model, the results need %s, and %s is free for them; merge later with gofsdp checkpoint export\n",
 			text.Bytes(need), text.Bytes(max(free, 0)))

@@ -204,7 +204,7 @@ func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where str
 	kind := modelcard.Full
 	training := r.describeTraining(sum, finished)
 	if r.run.Plan.Adapter != nil {
-		if err := r.exportWithCard(adapterDir, modelcard.Adapter, training, r.run.ExportAdapterTo); err != nil {
+		if err := r.exportWithCard(adapterDir, modelcard.Adapter, training); err != nil {
 			return "", err
 		}
 		if err := r.env.Barrier(); err != nil { // the peers learn here of a failed commit
@@ -218,10 +218,10 @@ func (r *preparedRank) writeExports(sum train.Summary, finished bool) (where str
 			return r.storage.describe([]exportDir{adapterDir}), err
 		}
 	}
-	if notice := r.run.Layout().Notice(); notice != "" {
+	if notice := train.NewExporter(r.run).Layout.Notice(); notice != "" {
 		r.printf("note: %s\n", notice)
 	}
-	return r.storage.describe(dirs), r.exportWithCard(modelDir, kind, training, r.run.ExportTo)
+	return r.storage.describe(dirs), r.exportWithCard(modelDir, kind, training)
 }
 
 // assess generates the samples and evaluates the task, which are collective, and

@@ -120,7 +120,7 @@ func trainAlone(t *testing.T, dir string, steps int) (scenario.Task, *trained) {
 	task.Work = scenario.Work{
 		Kind: scenario.Steps, Model: r.Model.Name, Precision: "f32", Length: length, Sequences: seqs, Ranks: 2, Threads: 1,
 	}
-	exportErr := atomicfile.WriteNewDir("the model", task.Start, r.ExportTo)
+	exportErr := atomicfile.WriteNewDir("the model", task.Start, train.NewExporter(r).WriteModel)
 	if err := errors.Join(exportErr, os.WriteFile(task.Tokens, rowsOf(t, r.Data.Train, batch, steps), 0o666)); err != nil {
 		t.Fatal(err)
 	}

@@ -45,7 +45,7 @@ func trainTinyModel(t *testing.T) string {
 	noError(t, r.Start(train.RankEnv{}, dev))
 	_, err = r.Train(t.Context(), train.Reporters{})
 	export := filepath.Join(t.TempDir(), "model")
-	noError(t, errors.Join(err, atomicfile.WriteNewDir("the model", export, r.ExportTo)))
+	noError(t, errors.Join(err, atomicfile.WriteNewDir("the model", export, train.NewExporter(r).WriteModel)))
 	return export
 }
 

@@ -56,7 +56,7 @@ func Check(ctx context.Context, w Work, env RankEnv, info device.Info, log func(
 	if r.Plan, err = env.useSpareMemory(r.Plan, info, log); err != nil {
 		return r, err
 	}
-	return r, r.holdOriginals()
+	return r, r.Model.holdOriginals(r.Plan, r.Data.Tokenizer, w.SkipWeights)
 }
 
 // openedModel is a run's model with its files open.
@@ -95,12 +95,12 @@ func newRun(w Work, m openedModel, info device.Info) *Run {
 	if w.Data.Random() {
 		w.Data.Tokenizer = data.TokenizerModel // only samples and the export use it
 	}
-	r := &Run{
-		Work: w, Model: m.source, info: info, weights: m.weights, newTokens: m.resolved.newTokens,
-		initial: m.resolved.initial, baseModel: m.resolved.base,
-	}
+	r := &Run{Work: w, info: info, Model: InitialModel{
+		Source: m.source, base: m.resolved.base, adapter: m.resolved.initial, mode: w.Train.Weights, seed: uint64(w.Train.Seed),
+		weights: m.weights, newTokens: m.resolved.newTokens,
+	}}
 	if m.weights != nil {
-		r.layout = m.weights.Layout()
+		r.Model.layout = m.weights.Layout()
 	}
 	return r
 }
@@ -112,7 +112,7 @@ func (r *Run) firstPlan(env RankEnv) (*fsdp.Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := checkFrozenWeights(&plan.Options, r.weights != nil || w.SkipWeights); err != nil {
+	if err := checkFrozenWeights(&plan.Options, r.Model.weights != nil || w.SkipWeights); err != nil {
 		return nil, err
 	}
 	if err := env.CheckFit(plan, r.info); err != nil && !w.Train.Generates() { // whose caches shrink in planForData
@@ -127,13 +127,13 @@ func (r *Run) readData(ctx context.Context, tok *tokenizer.Tokenizer, log func(s
 	if w.Data.Tokenizer == data.TokenizerModel && tok == nil && !w.Data.Random() {
 		return nil, fmt.Errorf("data.tokenizer: the model %s has no tokenizer; give the path of a tokenizer.json, or train to make one", w.Model)
 	}
-	if err := w.Train.CheckInitialWeights(r.baseModel, w.Data); err != nil && !w.Resuming && !w.SkipWeights {
+	if err := w.Train.CheckInitialWeights(r.Model.base, w.Data); err != nil && !w.Resuming && !w.SkipWeights {
 		return nil, err
 	}
 	if w.Data.Tokenizer == data.TokenizerTrain && w.Data.VocabSize > r.Model.Config.Vocab {
 		return nil, fmt.Errorf("data.vocab_size: a tokenizer of %d entries is more than the model's vocabulary of %d; lower it", w.Data.VocabSize, r.Model.Config.Vocab)
 	}
-	if w.Data.Tokenizer == data.TokenizerTrain && r.usesWeightsByDefault() {
+	if w.Data.Tokenizer == data.TokenizerTrain && r.Model.loadsByDefault() && !w.Resuming {
 		return nil, fmt.Errorf("data.tokenizer: the weights of %s do not match a newly trained tokenizer:\n"+
 			"  - set it to model to use their own\n  - set train.weights to fresh\n  - or set train.weights to load to use them anyway", w.Model)
 	}
@@ -185,16 +185,16 @@ func (r *Run) prepareParts(ctx context.Context, env RankEnv, m openedModel, log 
 	r.usage.checked = r.describeUse()
 	r.samples.choose(ctx, w, r.thinking, log)
 	if !w.Resuming {
-		log("weights: %s", r.weightsOrigin())
+		log("weights: %s", r.Model.origin())
 		m.resolved.logNewTokens(w.Train.NewTokens, r.Data, log)
 	}
-	r.checkModelFiles(log)
+	r.Model.checkFiles(r.Data.Tokenizer, log)
 	r.checkStopTokens(log)
 	if err := r.planAdapter(env, log); err != nil {
 		return err
 	}
 	w.Train.logRoles(&r.Plan.Options, log)
 	r.checkGeneralPrompts(log)
-	w.Train.objective().advise(r.Work, r.Data, r.Plan, r.weights != nil, log)
+	w.Train.objective().advise(r.Work, r.Data, r.Plan, r.Model.weights != nil, log)
 	return nil
 }

@@ -6,9 +6,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
-	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/eval/specialtokens"
 )
 
@@ -62,19 +60,6 @@ func (r *Run) NoteHiddenTokens() { r.usage.writesHidden.Store(true) }
 
 // SetReplies replaces an earlier stage's description of the replies in the record. Call it before training.
 func (r *Run) SetReplies(replies usage.Replies) { r.usage.checked.Replies = replies }
-
-// exportRowRecord writes the run's record, in place of that of an earlier stage.
-func (r *Run) exportRowRecord(x *hf.Export) {
-	if r.Data.Tokenizer == nil || r.Work.Data.Random() {
-		return
-	}
-	x.TokenizerConfig = r.Usage().Fields()
-	if r.thinking.mixed {
-		x.TokenizerConfig[chat.MixedThinkingKey] = true
-	} else if r.thinking.most != "" {
-		x.TokenizerConfig[chat.MixedThinkingKey] = nil
-	}
-}
 
 // RowsAfter says what has become of each row after that many steps. It is nil for random data.
 func (r *Run) RowsAfter(steps int) *rowcount.Counts {

@@ -61,8 +61,13 @@ func findThinking(rows data.Settings, d *data.Data) (m thinkingMode) {
 
 // export records the trained mode. If there is only one, it becomes the template's default.
 func (m thinkingMode) export(x *hf.Export) {
-	if m.most != "" {
-		x.Thinking, x.ChatTemplate = new(m.most == chat.ThinkingOn), cmp.Or(m.template, x.ChatTemplate)
+	if m.most == "" {
+		return
+	}
+	x.Thinking, x.ChatTemplate = new(m.most == chat.ThinkingOn), cmp.Or(m.template, x.ChatTemplate)
+	x.TokenizerConfig[chat.MixedThinkingKey] = nil // that of an earlier stage
+	if m.mixed {
+		x.TokenizerConfig[chat.MixedThinkingKey] = true
 	}
 }
 

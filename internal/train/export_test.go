@@ -28,13 +28,15 @@ var (
 
 // MergeIntoEngine gives the engine the weights of the merged bf16 export. It is collective.
 func (r *Run) MergeIntoEngine() error {
-	return errors.Join(r.mergeIntoEngine(exportRounder{r.Layout(), true}), r.barrier(), r.Engine.Refresh())
+	x := NewExporter(r)
+	x.Rounding.Setting = "stochastic"
+	return errors.Join(x.mergeIntoEngine(), r.env.barrier(), r.Engine.Refresh())
 }
 
-// Export is ExportTo into a new directory, which only rank 0 creates.
+// Export is Exporter.WriteModel into a new directory, which only rank 0 creates.
 func (r *Run) Export(dir string) error {
 	if r.Plan.Rank > 0 {
-		return r.ExportTo(nil)
+		return NewExporter(r).WriteModel(nil)
 	}
-	return atomicfile.WriteNewDir("the model", dir, r.ExportTo)
+	return atomicfile.WriteNewDir("the model", dir, NewExporter(r).WriteModel)
 }

@@ -48,7 +48,7 @@ func (r *Run) checkGeneralPrompts(log func(string, ...any)) {
 	if !s.Replay && !s.Drift {
 		return
 	}
-	s.Training = drift.Training{Objective: w.Train.objective().name, DPOLoss: w.Train.DPO.LossType, ContinuesAdapter: r.initial != nil}
+	s.Training = drift.Training{Objective: w.Train.objective().name, DPOLoss: w.Train.DPO.LossType, ContinuesAdapter: r.Model.adapter != nil}
 	if s.Replay {
 		s.Training.ReplayExamples, _ = r.Data.Train.Replayed()
 		s.Training.ReplayPrompts = len(r.Data.ReplayPrompts())
@@ -70,20 +70,20 @@ func (r *Run) checkGeneralPrompts(log func(string, ...any)) {
 // checkChatBase returns the reason, if any, to doubt that the base can follow a chat template with these stop tokens.
 func (r *Run) checkChatBase(stops []int32) error {
 	base := "the model"
-	if r.initial != nil {
+	if r.Model.adapter != nil {
 		base = "the adapter's base"
 	}
 	switch {
-	case r.weights == nil && !r.Work.Resuming && !r.Work.SkipWeights:
+	case r.Model.weights == nil && !r.Work.Resuming && !r.Work.SkipWeights:
 		return errors.New("the initial weights are random")
 	case r.Data.Tokenizer == nil || r.Work.Data.Tokenizer == data.TokenizerTrain:
 		return errors.New("the run does not use the model's tokenizer")
 	case !hasChatTemplate(r.Model.Dir):
 		return fmt.Errorf("%s has no chat template of its own", base)
 	}
-	rows := r.tokenRowsOf(head{r.initialWeights(r.weights), r.Model.Config}, stops...)
+	rows := r.tokenRowsOf(r.Model.head(), stops...)
 	for _, id := range stops {
-		if id >= rows.Vocab || r.weights != nil && rows.Untrained(id) {
+		if id >= rows.Vocab || r.Model.weights != nil && rows.Untrained(id) {
 			return fmt.Errorf("%s was not trained on its chat template", base)
 		}
 	}
@@ -95,16 +95,16 @@ func (r *Run) attachForgetting() {
 	t := &r.forgetting
 	t.Model = forgetting.Model{
 		Generator: decode.NewTextGenerator(r.Engine, r.Data.Tokenizer, t.Stops, decode.Sampler{}).Generator,
-		Reference: forgetting.Reference(r.base(), r.Plan.Options),
+		Reference: forgetting.Reference(r.Model.identity(), r.Plan.Options),
 	}
-	if r.initial != nil {
+	if r.Model.adapter != nil {
 		t.Model.Adapter = r.Model.Name
 	}
 	if r.Resume != nil {
 		t.Saved = &forgetting.Saved{Replay: r.Resume.Replay, Drift: r.Resume.Drift}
-	} else if r.initial != nil && (t.Replay || t.Drift) {
+	} else if r.Model.adapter != nil && (t.Replay || t.Drift) {
 		t.Model.WithoutAdapter = func(use func() error) error {
-			return r.withBase(func(base peft.ReadFunc) error {
+			return r.Model.withBase(r.Plan, func(base peft.ReadFunc) error {
 				return forgetting.WithAdapter(r.Engine, adapterOff(r.Plan, base), use)
 			})
 		}

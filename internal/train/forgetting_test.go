@@ -107,7 +107,7 @@ func TestContinuedAdapterIsOffForGeneralPrompts(t *testing.T) {
 	// The adapter has large updates, a token row that most prompts use, and its own final norm.
 	spec := *first.Plan.Adapter
 	spec.EmbedRows = first.Data.Tokenizer.Encode(nil, "?")
-	x := peft.Export{Spec: &spec, Base: first.base(), Tensors: peft.Tensors{}}
+	x := peft.Export{Spec: &spec, Base: first.Model.identity(), Tensors: peft.Tensors{}}
 	for _, tensor := range spec.Tensors(first.Model.Config.Hidden) {
 		for i := range tensor.Rows * tensor.Cols {
 			x.Tensors[tensor.Name] = append(x.Tensors[tensor.Name], float32(math.Sin(float64(i))))
@@ -119,7 +119,7 @@ func TestContinuedAdapterIsOffForGeneralPrompts(t *testing.T) {
 		return nil
 	}
 	var err error
-	x.Model, err = first.newExport()
+	x.Model, err = NewExporter(first).describeFiles()
 	noError(t, err)
 	base := w.Model
 	w.Model = t.TempDir()
@@ -137,7 +137,7 @@ func TestContinuedAdapterIsOffForGeneralPrompts(t *testing.T) {
 			if err != nil || d.PerToken.Mean < 0.1 || d.Reference.Name != base {
 				return fmt.Errorf("%s: got %+v and %v, want the adapter's drift from %s", strategy, d, err, base)
 			}
-			tensors, err := r.gatherer().adapter(true)
+			tensors, err := NewExporter(r).gatherer.adapter(true)
 			if !maps.EqualFunc(tensors, x.Tensors, slices.Equal) {
 				t.Errorf("%s: the adapter was not restored", strategy)
 			}

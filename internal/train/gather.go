@@ -15,8 +15,6 @@ type gatherer struct {
 	tick    func() // reports progress
 }
 
-func (r *Run) gatherer() gatherer { return gatherer{r.Engine, r.barrier, r.tick} }
-
 // unit gathers a unit's weights once all ranks are there.
 func (g gatherer) unit(index int) error {
 	if err := g.barrier(); err != nil {

@@ -5,8 +5,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
@@ -26,13 +24,13 @@ func (r *Run) EvaluateExport(ctx context.Context, sum Summary) (_ Evaluation, er
 	case !s.EvaluatesExport(): // nothing is rounded
 		return sum.HeldOut, nil
 	}
-	rounding := exportRounder{r.Layout(), r.exportsStochastically()}
-	err = rounding.roundWeights(r.Engine, r.tick)
+	x := NewExporter(r)
+	err = x.roundWeights()
 	if err == nil && (r.Plan.Adapter != nil || r.Plan.Parts != nil) {
-		err = r.mergeIntoEngine(rounding)
+		err = x.mergeIntoEngine()
 	}
 	if err == nil {
-		err = r.barrier()
+		err = r.env.barrier()
 	}
 	if err == nil {
 		err = r.Engine.Refresh()
@@ -48,62 +46,56 @@ func (s Settings) roundsExport() bool {
 	return s.Export == "bf16" && s.ExportsModel()
 }
 
-// exportRounder rounds weights as an export does.
-type exportRounder struct {
-	layout     layout.Layout
-	stochastic bool
-}
-
 // round replaces a parameter's values, from element first on, by those of the export.
-func (x exportRounder) round(param string, first int, values []float32) {
-	if x.layout.KeepsF32(param) {
+func (e Exporter) round(param string, first int, values []float32) {
+	if e.Layout.KeepsF32(param) {
 		return
 	}
 	encoded := make([]byte, 2*len(values))
-	floats.EncodeWeights(encoded, values, safetensors.BF16, x.stochastic, param, first)
+	floats.EncodeWeights(encoded, values, safetensors.BF16, e.Rounding.Stochastic(), param, first)
 	floats.Decode(values, encoded, safetensors.BF16)
 }
 
 // roundWeights rounds this rank's master weights of the model's own parameters.
-func (x exportRounder) roundWeights(e *fsdp.Engine, tick func()) error {
-	buffer := make([]float32, pieceLen)
-	for _, p := range roles.Trained(&e.Plan.Options) {
-		begin, n := e.Owned(p.Name)
+func (e Exporter) roundWeights() error {
+	engine, buffer := e.gatherer.engine, make([]float32, pieceLen)
+	for _, p := range roles.Trained(&e.plan.Options) {
+		begin, n := engine.Owned(p.Name)
 		for first := begin; first < begin+n; first += pieceLen {
 			values := buffer[:min(pieceLen, begin+n-first)]
-			if err := e.ReadOwned(p.Name, first, values); err != nil {
+			if err := engine.ReadOwned(p.Name, first, values); err != nil {
 				return err
 			}
-			x.round(p.Name, first, values)
-			if err := e.WriteOwned(p.Name, first, values); err != nil {
+			e.round(p.Name, first, values)
+			if err := engine.WriteOwned(p.Name, first, values); err != nil {
 				return err
 			}
-			tick()
+			e.gatherer.tick()
 		}
 	}
 	return nil
 }
 
 // mergeIntoEngine replaces the frozen weights by those of the export, and zeroes any adapter's update.
-func (r *Run) mergeIntoEngine(x exportRounder) error {
-	spec := cmp.Or(r.Plan.Adapter, &model.AdapterSpec{})
-	tensors, err := r.gatherer().adapter(true)
+func (e Exporter) mergeIntoEngine() error {
+	engine, spec := e.gatherer.engine, cmp.Or(e.plan.Adapter, &model.AdapterSpec{})
+	tensors, err := e.gatherer.adapter(true)
 	if err != nil {
 		return err
 	}
-	err = r.withBase(func(base peft.ReadFunc) error {
-		merged := peft.Merge(base, r.Model.Config, spec, tensors)
+	err = e.model.withBase(e.plan, func(base peft.ReadFunc) error {
+		merged := peft.Merge(base, e.model.Config, spec, tensors)
 		rounded := func(param string, first int, dst []float32) {
 			merged(param, first, dst)
-			x.round(param, first, dst)
-			r.tick()
+			e.round(param, first, dst)
+			e.gatherer.tick()
 		}
-		if r.Plan.Images.Train {
-			if err := r.Engine.WriteVision(rounded); err != nil {
+		if e.plan.Images.Train {
+			if err := engine.WriteVision(rounded); err != nil {
 				return err
 			}
 		}
-		return loader.WriteShards(r.Engine, roles.FrozenInDecoder(&r.Plan.Options), rounded, func() {})
+		return loader.WriteShards(engine, roles.FrozenInDecoder(&e.plan.Options), rounded, func() {})
 	})
 	if err != nil {
 		return err
@@ -111,5 +103,5 @@ func (r *Run) mergeIntoEngine(x exportRounder) error {
 	for _, m := range spec.Modules {
 		clear(tensors[m.B()])
 	}
-	return loader.WriteAdapter(r.Engine, tensors)
+	return loader.WriteAdapter(engine, tensors)
 }

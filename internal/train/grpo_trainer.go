@@ -140,7 +140,7 @@ func (r *Run) restoreRollout() error {
 		return nil
 	}
 	return t.Restore(r.Resume.Rollout, func(tensor string, dst []float32) error {
-		r.tick()
+		r.env.tick()
 		return r.Resume.ReadRollout(tensor, dst)
 	})
 }

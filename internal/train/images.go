@@ -7,8 +7,6 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
@@ -17,11 +15,11 @@ import (
 func (r *Run) planImages(env RankEnv, log func(string, ...any)) (err error) {
 	o, table := r.Plan.Options, r.Data.Images
 	s := r.Work.Train
-	if o.Images, err = imagefeed.Options(r.Model, table); err != nil || table.MaxTokens() == 0 {
+	if o.Images, err = imagefeed.Options(r.Model.Source, table); err != nil || table.MaxTokens() == 0 {
 		return err
 	}
-	if r.weights != nil {
-		if _, err := r.weights.Vision(o.Images.Vision, o.Model.Hidden); err != nil {
+	if r.Model.weights != nil {
+		if _, err := r.Model.weights.Vision(o.Images.Vision, o.Model.Hidden); err != nil {
 			return fmt.Errorf("model: %s: %w", r.Model.Dir, err)
 		}
 	}
@@ -55,15 +53,6 @@ func (r *Run) planImages(env RankEnv, log func(string, ...any)) (err error) {
 }
 
 func (w Work) imageLimit() int { return cmp.Or(w.Data.Images.MaxTokens, imagefeed.DefaultMaxTokens) }
-
-// initialWeightsWithTower is initialWeights that also reads the vision encoder, if the run trains any of it.
-func (r *Run) initialWeightsWithTower(files *hf.Weights) (peft.ReadFunc, error) {
-	if !r.Plan.Images.Train {
-		return r.initialWeights(files), nil
-	}
-	read, err := peft.ReadWithKnownTower(files, r.Model, r.Plan.Images.Vision)
-	return peft.Reshape(read, r.baseModel.Config, r.Model.Config), err
-}
 
 // VideoDamage returns the damage that this rank has found in video files so far.
 func (r *Run) VideoDamage() record.VideoDamage {

@@ -347,7 +347,7 @@ func TestAnExportInBF16NeedsHalfTheDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := r.DiskBytes() - 1<<20; n > file.Size() || n < file.Size()*9/10-1<<14 {
+	if n := NewExporter(r).DiskBytes() - 1<<20; n > file.Size() || n < file.Size()*9/10-1<<14 {
 		t.Errorf("%d bytes of weights are expected, %d were written", n, file.Size())
 	}
 }

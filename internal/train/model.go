@@ -2,9 +2,12 @@ package train
 
 import (
 	"cmp"
+	"context"
+	"encoding/json"
 	"fmt"
 	"path/filepath"
 
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
@@ -12,8 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/safetensors"
-	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/train/roles"
 	"github.com/gofsdp/gofsdp/model"
@@ -36,137 +37,125 @@ func (s Settings) CheckInitialWeights(src model.Source, d data.Settings) error {
 	return fmt.Errorf("model: %s has no weights; copy its model*.safetensors there"+hfcache.FreshHint, src.Dir)
 }
 
-func (r *Run) loadsWeights() bool { return r.Model.HasWeights && r.Work.Train.Weights != "fresh" }
+// InitialModel is the model from which a run starts: its open files, and what the run changes in them before step 1.
+type InitialModel struct {
+	model.Source // as it is trained
+	// TokenRows are the tokens whose rows a LoRA run trains because the base never
+	// learned them. Resuming the run needs them as Work.TokenRows.
+	TokenRows []int32
 
-// usesWeightsByDefault reports whether a new run loads pretrained weights that the user has not insisted on.
-func (r *Run) usesWeightsByDefault() bool {
-	return r.Model.HasWeights && r.Work.Train.Weights == "auto" && !r.Work.Resuming
+	base    model.Source  // as its files have it
+	adapter *peft.Adapter // on base, which training continues; may be nil
+	mode    string        // train.weights
+	seed    uint64        // of fresh weights and adapters
+
+	weights   *hf.Weights    // nil if they are fresh, and once they are loaded
+	layout    layout.Layout  // of their files
+	rowCopies rowCopies      // applied to them as they load
+	newTokens peft.NewTokens // likewise
+	originals originals
+
+	baseDigest, visionDigest string // set by Digests
 }
 
-// weightsOrigin tells the user where the initial weights come from.
-func (r *Run) weightsOrigin() string {
-	switch src := r.Model; {
-	case r.initial != nil:
-		return fmt.Sprintf("the adapter %s, on its base %s", r.initial.Dir, r.baseModel.Name)
-	case r.loadsWeights() && src.Revision != "":
-		return fmt.Sprintf("loaded from %s, revision %s", src.Name, src.Revision)
-	case r.loadsWeights():
-		return "loaded from " + src.Dir
-	case r.Work.Train.Weights == "fresh":
+func (m *InitialModel) loadsWeights() bool { return m.HasWeights && m.mode != "fresh" }
+
+// loadsByDefault reports whether the model has pretrained weights that the user has not insisted on.
+func (m *InitialModel) loadsByDefault() bool { return m.HasWeights && m.mode == "auto" }
+
+// origin tells the user where the initial weights come from.
+func (m *InitialModel) origin() string {
+	switch {
+	case m.adapter != nil:
+		return fmt.Sprintf("the adapter %s, on its base %s", m.adapter.Dir, m.base.Name)
+	case m.loadsWeights() && m.Revision != "":
+		return fmt.Sprintf("loaded from %s, revision %s", m.Name, m.Revision)
+	case m.loadsWeights():
+		return "loaded from " + m.Dir
+	case m.mode == "fresh":
 		return "fresh, randomly initialized (train.weights: fresh)"
-	case src.Dir == "":
-		return fmt.Sprintf("fresh, randomly initialized (%s is a built-in shape)", src.Name)
+	case m.Dir == "":
+		return fmt.Sprintf("fresh, randomly initialized (%s is a built-in shape)", m.Name)
 	default:
-		return fmt.Sprintf("fresh, randomly initialized (%s has no weight files)", src.Dir)
+		return fmt.Sprintf("fresh, randomly initialized (%s has no weight files)", m.Dir)
 	}
 }
 
-func (r *Run) describeModel(m *record.Model) {
-	src := r.Model
-	m.Family = record.Known(src.Config.Family)
-	m.Source = record.Known(src.Name)
-	m.Parameters = record.Known(src.Config.NumParams())
-	m.Weights, m.Revision = "fresh", src.Revision
-	if r.Plan.Adapter != nil {
-		m.AdapterParameters = peft.TrainableParams(r.Plan.Adapter, src.Config)
+// describe fills in the record of the model, as the plan o trains it.
+func (m *InitialModel) describe(rec *record.Model, o *fsdp.Options, selection roles.Selection) {
+	rec.Family = record.Known(m.Config.Family)
+	rec.Source = record.Known(m.Name)
+	rec.Parameters = record.Known(m.Config.NumParams())
+	rec.Weights, rec.Revision = "fresh", m.Revision
+	if o.Adapter != nil {
+		rec.AdapterParameters = peft.TrainableParams(o.Adapter, m.Config)
 	}
-	if r.Work.Train.selection().HasPatterns() {
-		m.TrainedParameters, m.FrozenParameters = roles.Sizes(&r.Plan.Options)
+	if selection.HasPatterns() {
+		rec.TrainedParameters, rec.FrozenParameters = roles.Sizes(o)
 	}
-	m.VisionParameters = imagefeed.TowerParams(r.Plan.Options)
-	if r.loadsWeights() {
-		m.Weights, m.WeightsDir = "loaded", src.Dir
+	rec.VisionParameters = imagefeed.TowerParams(*o)
+	if m.loadsWeights() {
+		rec.Weights, rec.WeightsDir = "loaded", m.Dir
 	}
 }
 
-// TrainableParams counts the parameters that the run trains, and that its checkpoints hold.
-func (r *Run) TrainableParams() int64 { return imagefeed.TrainableParams(r.Plan.Options) }
-
-// Layout returns the layout of the files that training began with, which exports keep. Resuming
-// the run needs it as Resume.Layout. It identifies the copied tensors only after ModelDigests.
-func (r *Run) Layout() layout.Layout {
-	if r.Resume != nil {
-		return r.Resume.Layout
-	}
-	l := r.layout
-	l.TrainedVision = r.Plan.Images.Train
-	return l
-}
-
-// checkModelFiles warns of a loss that is not computed, and of faults that copies of multimodal models often have.
-func (r *Run) checkModelFiles(log func(string, ...any)) {
-	if r.Model.Config.Experts.BalanceLoss {
+// checkFiles warns of a loss that is not computed, and of faults that copies of multimodal models often have. tok may be nil.
+func (m *InitialModel) checkFiles(tok *tokenizer.Tokenizer, log func(string, ...any)) {
+	if m.Config.Experts.BalanceLoss {
 		log("warning: %s: output_router_logits asks for a load-balancing loss, which gofsdp does not compute; the report shows the busiest expert's load",
-			filepath.Join(r.Model.Dir, hfcache.ConfigFile))
+			filepath.Join(m.Dir, hfcache.ConfigFile))
 	}
-	if r.layout.Multimodal && r.layout.VisionBytes == 0 {
-		log("note: %s has no tensors of the vision encoder that its %s declares, so the export cannot read images", r.Model.Dir, hfcache.ConfigFile)
+	if m.layout.Multimodal && m.layout.VisionBytes == 0 {
+		log("note: %s has no tensors of the vision encoder that its %s declares, so the export cannot read images", m.Dir, hfcache.ConfigFile)
 	}
-	if warning := r.layout.ProcessorWarning(r.Model.Dir); warning != "" {
+	if warning := m.layout.ProcessorWarning(m.Dir); warning != "" {
 		log("warning: %s", warning)
 	}
-	tok := r.Data.Tokenizer
-	if r.weights != nil && r.Model.Config.Packaging().MarksInWords && tok != nil && tok.Dir() != "" && tok.Pattern() == tokenizer.Qwen2 {
+	if m.weights != nil && m.Config.Packaging().MarksInWords && tok != nil && tok.Dir() != "" && tok.Pattern() == tokenizer.Qwen2 {
 		log("warning: %s has the pre-tokenizer pattern of Qwen2, which splits words at combining marks, as in Hindi and Thai, unlike that of Qwen3.5; copy the file from the original model",
 			filepath.Join(tok.Dir(), hfcache.TokenizerFile))
 	}
 }
 
-func (r *Run) exportsStochastically() bool { return r.Rounding().Stochastic() }
-
-// Rounding returns how the run rounds a bf16 export.
-func (r *Run) Rounding() floats.Rounding {
-	fresh := !r.loadsWeights()
-	if r.Resume != nil {
-		fresh = r.Resume.Fresh
+// Digests identifies the architecture and the weights that Run.Start will load for plan;
+// weights is empty for a fresh model. It reads all weights, and must precede Start. Of an
+// adapter, weights is the base's digest, which it verifies, and architecture covers the adapter.
+func (m *InitialModel) Digests(ctx context.Context, plan *fsdp.Plan) (architecture, weights string, err error) {
+	encoded, err := json.Marshal(m.Config)
+	if err != nil || m.weights == nil {
+		return record.Hash(encoded), "", err
 	}
-	return floats.Rounding{
-		Setting:   r.Work.Train.ExportRounding,
-		Merged:    r.Plan.Adapter != nil,
-		Fresh:     fresh,
-		Precision: r.Work.Train.Precision,
+	if m.layout, err = m.weights.DigestLayout(ctx); err != nil {
+		return "", "", err
 	}
+	m.baseDigest, err = m.weights.Digest(ctx)
+	if held := m.originals.weights; held != nil {
+		held.Digest = m.baseDigest
+	}
+	if err == nil && plan.Adapter != nil {
+		m.visionDigest, err = m.weights.VisionDigest(ctx)
+	}
+	if err != nil || m.adapter == nil {
+		return record.Hash(encoded), m.baseDigest, err
+	}
+	digest, err := m.adapter.Digest()
+	err = cmp.Or(err, m.adapter.CheckBase(ctx, m.Dir, m.weights, m.baseDigest))
+	return record.Hash(append(encoded, digest...)), m.baseDigest, err
 }
 
-// newExport returns an export of the run, without its weights.
-func (r *Run) newExport() (hf.Export, error) {
-	x := hf.Export{Config: r.Model.Config, Layout: r.Layout(), Stochastic: r.exportsStochastically(), Extra: r.ExportExtra}
-	if r.Work.Train.Export == "bf16" {
-		x.Type = safetensors.BF16
+// identity identifies the frozen model.
+func (m *InitialModel) identity() peft.Base {
+	src := m.Source
+	if m.adapter != nil {
+		src = m.base
 	}
-	err := r.exportTokenizer(&x)
-	return x, err
-}
-
-// exportTokenizer selects the export's config and tokenizer files. Those of a model directory
-// are copied. The export gets data.chat_template, and stops at every token that
-// ended a trained reply or document.
-func (r *Run) exportTokenizer(x *hf.Export) (err error) {
-	tok := r.Data.Tokenizer
-	x.Source, x.ChatTemplate = r.Model.Dir, r.Data.ChatTemplate()
-	x.ReadFile = r.originals.files.ReadFile
-	r.thinking.export(x)
-	r.exportRowRecord(x)
-	if tok != nil && !r.Work.Data.Random() {
-		if id, ok := tok.EndOfText(); ok {
-			x.StopTokens = []int32{id}
-		}
-		x.StopTokens = append(x.StopTokens, r.Data.StopTokens()...)
+	b := peft.BaseOf(src)
+	b.Digest, b.VisionDigest = m.baseDigest, m.visionDigest
+	if m.Config.Vocab > m.base.Config.Vocab {
+		b.Vocab = m.Config.Vocab
 	}
-	if r.Work.Data.Tokenizer == data.TokenizerModel || tok == nil {
-		x.Base = r.Model.Dir
-		x.From = r.originals.tokenizerDir
-		return nil
+	if !m.loadsWeights() {
+		b.Seed = new(m.seed)
 	}
-	if id, ok := tok.EndOfText(); ok {
-		x.EndOfText = string(tok.TokenBytes(id))
-	}
-	for _, name := range hfcache.Companions {
-		if _, err := x.ReadFile(filepath.Join(tok.Dir(), name)); err == nil && tok.Dir() != "" && name != hfcache.TokenizerFile {
-			x.From = tok.Dir()
-			return nil
-		}
-	}
-	x.Tokenizer, err = tok.MarshalJSON()
-	return err
+	return b
 }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 
+	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/retain"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/train/loader"
 )
 
@@ -17,27 +19,27 @@ type originals struct {
 	weights      *retain.Weights // nil if they are fresh, or if the engine has all that the export needs
 }
 
-// holdOriginals sets r.originals. It needs the final plan.
-func (r *Run) holdOriginals() (err error) {
-	o := &r.originals
-	if o.tokenizerDir, err = loader.TokenizerDir(r.Model, r.initial); err != nil || r.Work.SkipWeights {
+// holdOriginals sets m.originals for a run's final plan and its tokenizer, which may be nil. See Work.SkipWeights.
+func (m *InitialModel) holdOriginals(plan *fsdp.Plan, tok *tokenizer.Tokenizer, skipWeights bool) (err error) {
+	o := &m.originals
+	if o.tokenizerDir, err = loader.TokenizerDir(m.Source, m.adapter); err != nil || skipWeights {
 		return err
 	}
-	dirs := []string{r.Model.Dir, o.tokenizerDir}
-	if tok := r.Data.Tokenizer; tok != nil {
+	dirs := []string{m.Dir, o.tokenizerDir}
+	if tok != nil {
 		dirs = append(dirs, tok.Dir())
-		if len(r.newTokens) > 0 {
+		if len(m.newTokens) > 0 {
 			o.tokenizerDir = tok.Dir()
 		}
 	}
-	exports := r.Plan.Rank == 0
+	exports := plan.Rank == 0
 	if exports {
 		if o.files, err = retain.ReadFiles(dirs...); err != nil {
 			return err
 		}
 	}
-	if r.weights != nil && (r.Plan.Adapter != nil || r.Plan.Parts != nil || exports && r.layout.NeedsSource()) {
-		o.weights, err = retain.OpenWeights(r.Model.Dir, r.baseModel.Config)
+	if m.weights != nil && (plan.Adapter != nil || plan.Parts != nil || exports && m.layout.NeedsSource()) {
+		o.weights, err = retain.OpenWeights(m.Dir, m.base.Config)
 	}
 	return err
 }
@@ -51,23 +53,15 @@ func (o *originals) withWeights(use func(*hf.Weights) error) error {
 }
 
 // withBase calls use with a reader of the initial weights of a LoRA run or a partly frozen one.
-func (r *Run) withBase(use func(peft.ReadFunc) error) error {
-	if r.originals.weights == nil && r.loadsWeights() {
+func (m *InitialModel) withBase(plan *fsdp.Plan, use func(peft.ReadFunc) error) error {
+	if m.originals.weights == nil && m.loadsWeights() {
 		return errors.New("the run was checked without the model's weights")
 	}
-	return r.originals.withWeights(func(weights *hf.Weights) error {
-		read, err := r.initialWeightsWithTower(weights)
+	return m.originals.withWeights(func(weights *hf.Weights) error {
+		read, err := m.readerWithTower(weights, plan.Images)
 		if err != nil {
 			return err
 		}
 		return use(read)
-	})
-}
-
-// writeWithSource calls write with x, whose copied tensors then come from the files that the run holds.
-func (o *originals) writeWithSource(x hf.Export, write func(hf.Export) error) error {
-	return o.withWeights(func(weights *hf.Weights) error {
-		x.SourceWeights = weights
-		return write(x)
 	})
 }

@@ -184,7 +184,7 @@ func (c *peftCase) checkTraining(t *testing.T, out string) float64 {
 		wantClose(t, fmt.Sprint("the loss of step ", step+1), result.Loss, loss, 1e-4)
 		wantClose(t, fmt.Sprint("the gradient norm of step ", step+1), math.Sqrt(result.SquaredNorm), c.Norms[step], 1e-4)
 	}
-	trained, err := (&Run{Plan: s.Engine.Plan, Engine: s.Engine}).gatherer().adapter(true)
+	trained, err := gatherer{s.Engine, RankEnv{}.barrier, func() {}}.adapter(true)
 	noError(t, err)
 	for name, want := range c.tensors(t, "trained.safetensors") {
 		if r := relativeError(trained[name], asFloats(want)); !(r <= 1e-4) {
@@ -297,7 +297,7 @@ func TestBaseModelWithAdapterStopsInPEFT(t *testing.T) {
 	r := openOn(t, w, dev)
 	_, err = r.Train(t.Context(), &seen{})
 	noError(t, err)
-	for name, stream := range map[string]func(func(string) (io.WriteCloser, error)) error{"adapter": r.ExportAdapterTo, "model": r.ExportTo} {
+	for name, stream := range map[string]func(func(string) (io.WriteCloser, error)) error{"adapter": NewExporter(r).WriteAdapter, "model": NewExporter(r).WriteModel} {
 		noError(t, atomicfile.WriteNewDir(name, filepath.Join(dir, name), stream))
 	}
 	var replies map[string][]string

@@ -1,14 +1,10 @@
 package train
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
-	"github.com/gofsdp/gofsdp/internal/train/roles"
 )
 
 // Resume is the state from which a run continues.
@@ -24,7 +20,7 @@ type Resume struct {
 	Read func(s fsdp.State, param string, first int, dst []float32) error
 	// Fresh says that the run began with random weights; see Settings.ExportRounding.
 	Fresh bool
-	// Layout is from Run.Layout. If it needs its source, the run's model must have its weights.
+	// Layout is from Exporter.Layout. If it needs its source, the run's model must have its weights.
 	Layout layout.Layout
 	// HasComputeWeights says that Read also has fsdp.ComputeWeights.
 	HasComputeWeights bool
@@ -49,14 +45,14 @@ type restorer struct {
 	tick   func()
 }
 
-func (r *Run) restorer() restorer { return restorer{r.Resume, r.Engine, r.tick} }
+func (r *Run) restorer() restorer { return restorer{r.Resume, r.Engine, r.env.tick} }
 
 // replaceInitialWeights loads the saved state into a started run. It is collective.
 func (r *Run) replaceInitialWeights() error {
 	if err := r.restorer().weights(); err != nil {
 		return err
 	}
-	if err := r.barrier(); err != nil {
+	if err := r.env.barrier(); err != nil {
 		return err
 	}
 	if err := r.Engine.Refresh(); err != nil {
@@ -76,7 +72,7 @@ func (r *Run) finishResume() error {
 	if err := r.restoreRollout(); err != nil {
 		return err
 	}
-	return r.barrier()
+	return r.env.barrier()
 }
 
 // weights loads this rank's part of the master weights.
@@ -161,20 +157,4 @@ func (r restorer) replayRounding() error {
 		return err
 	}
 	return r.engine.Update(fsdp.Hyper{Step: r.Summary.Steps})
-}
-
-// Companions returns the files that a checkpoint has beside its tensors, by name: those of an
-// export, and the configuration of a LoRA run's adapter.
-func (r *Run) Companions() (map[string][]byte, error) {
-	x := hf.Export{Config: r.Model.Config}
-	if err := r.exportTokenizer(&x); err != nil {
-		return nil, err
-	}
-	files, err := x.Companions()
-	if spec := r.Plan.Adapter; spec != nil && err == nil {
-		plain := hf.Export{Config: r.Model.Config} // tensors are saved under their plain names
-		a := peft.Export{Spec: spec, Base: r.base(), Dropout: r.Plan.Dropout, Saved: roles.Trained(&r.Plan.Options), Model: plain}
-		maps.Copy(files, a.ConfigFiles())
-	}
-	return files, err
 }

@@ -5,21 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/train/forgetting"
-	"github.com/gofsdp/gofsdp/model"
 )
 
 // Work is what a run does, wherever it runs.
@@ -34,7 +30,7 @@ type Work struct {
 	DataIndex []byte
 	// Resuming announces Run.Resume, so that the model's own weights are not reported as loaded.
 	Resuming bool
-	// TokenRows is the Run.TrainedTokens of the LoRA run that is resumed.
+	// TokenRows is the InitialModel.TokenRows of the LoRA run that is resumed.
 	TokenRows []int32
 	// SkipWeights makes Check leave the model's weights unopened, on a machine that need not have them.
 	// The settings stay as the user made them, and the run cannot start.
@@ -80,6 +76,19 @@ func (env RankEnv) Warner(log func(string, ...any)) func(string, ...any) {
 	return orDiscard(log)
 }
 
+func (env RankEnv) barrier() error {
+	if env.Barrier == nil {
+		return nil
+	}
+	return env.Barrier()
+}
+
+func (env RankEnv) tick() {
+	if env.Progress != nil {
+		env.Progress()
+	}
+}
+
 // fit returns an error if a plan cannot run on the rank's device.
 func (env RankEnv) CheckFit(plan *fsdp.Plan, info device.Info) error {
 	if env.DeviceMemory != nil {
@@ -92,7 +101,7 @@ func (env RankEnv) CheckFit(plan *fsdp.Plan, info device.Info) error {
 // model, its text and its size has been found.
 type Run struct {
 	Work
-	Model  model.Source
+	Model  InitialModel
 	Data   *data.Data
 	Plan   *fsdp.Plan
 	Engine *fsdp.Engine // nil where the run was only checked
@@ -102,26 +111,17 @@ type Run struct {
 	// AfterStep, if set, is called between steps, after any evaluation. All ranks call it
 	// at the same steps, so it may be collective.
 	AfterStep func(Summary) error
-	// ExportExtra holds more files for the exports that follow, as hf.Export.Extra does. Only rank 0 reads it.
-	ExportExtra map[string][]byte
 	// RewardConventions is record.GRPO.Conventions. OpenRewards sets it.
 	RewardConventions map[string]string
 
-	info         device.Info
-	dev          device.Device
-	waitForRanks func() error
-	progress     func()
-	flight       *fsdp.Flight // the engine's
-	trace        *trace       // of Train; nil: none
+	info   device.Info
+	dev    device.Device
+	env    RankEnv      // set by Start
+	flight *fsdp.Flight // the engine's
+	trace  *trace       // of Train; nil: none
 
-	weights   *hf.Weights           // nil: fresh ones
-	rowCopies rowCopies             // applied to weights as they load
-	newTokens peft.NewTokens        // likewise
-	layout    layout.Layout         // of the weights' files
-	images    *imagefeed.Source     // set by Start if the plan has images
-	videos    *imagefeed.VideoWatch // nil without videos
-	originals originals
-	adapterRun
+	images *imagefeed.Source     // set by Start if the plan has images
+	videos *imagefeed.VideoWatch // nil without videos
 
 	thinking   thinkingMode
 	usage      usageState
@@ -136,16 +136,6 @@ type Run struct {
 	step    int // of the engine's weights
 }
 
-// closeWeights closes the weights' files. They are mapped, so as long as they are
-// open what was read of them counts as memory of this process.
-func (r *Run) closeWeights() (err error) {
-	if r.weights != nil {
-		err = r.weights.Close()
-	}
-	r.weights = nil
-	return err
-}
-
 // Close gives back what Check and Start took. The device stays open.
 func (r *Run) Close() error {
 	r.grader.Close()
@@ -157,7 +147,7 @@ func (r *Run) Close() error {
 	if r.Data != nil {
 		errs = append(errs, r.Data.Close())
 	}
-	return errors.Join(append(errs, r.closeWeights(), r.originals.weights.Close())...)
+	return errors.Join(append(errs, r.Model.closeWeights(), r.Model.originals.weights.Close())...)
 }
 
 // Train runs all steps and the last evaluation; see Job. RestoreBest follows it.
@@ -195,102 +185,8 @@ func (r *Run) Generate(ctx context.Context, prompt string, emit func([]byte)) er
 	return err
 }
 
-// DiskBytes is what the run's directory will need at the least: the exports.
-func (r *Run) DiskBytes() int64 {
-	size, total := int64(4), int64(1<<20)
-	if r.Work.Train.Export == "bf16" {
-		size = 2
-	}
-	if r.Plan.Adapter != nil {
-		total += 4 * r.TrainableParams()
-		if cfg := r.Model.Config; cfg.Tied && r.Plan.Trains(model.EmbedName) { // it is stored under both names
-			total += 4 * int64(cfg.Vocab) * int64(cfg.Hidden)
-		}
-	}
-	if r.Work.Train.ExportsModel() {
-		total += size*r.Model.Config.NumParams() + r.layout.CopiedBytes()
-		if r.Plan.Images.Train { // it gets the export's type
-			total += size*imagefeed.TowerParams(r.Plan.Options) - r.layout.VisionBytes
-		}
-	}
-	return total
-}
-
-// ExportTo writes the model, with any adapter merged, in Hugging Face's format. It is collective: only rank 0 calls
-// create, and every rank returns once all is written. See [hf.StreamHuggingFace] for its contract.
-func (r *Run) ExportTo(create func(name string) (io.WriteCloser, error)) error {
-	ticking := func(name string) (io.WriteCloser, error) {
-		w, err := create(name)
-		return tickingWriter{w, r.tick}, err
-	}
-	return r.export(func(x hf.Export) error { return hf.StreamHuggingFace(ticking, x) })
-}
-
-// tickingWriter reports progress also while an export copies tensors from its source.
-type tickingWriter struct {
-	io.WriteCloser
-	tick func()
-}
-
-func (w tickingWriter) Write(p []byte) (int, error) {
-	w.tick()
-	return w.WriteCloser.Write(p)
-}
-
-func (r *Run) export(writeFiles func(hf.Export) error) error {
-	write := func(x hf.Export) error { return r.originals.writeWithSource(x, writeFiles) }
-	if r.Plan.Adapter != nil {
-		return r.exportMerged(write)
-	}
-	return r.exportTrained(func(x hf.Export) error {
-		if r.Plan.Parts == nil {
-			return write(x)
-		}
-		// The engine may hold the frozen weights in bf16, so they come from the model's files.
-		return r.withBase(func(base peft.ReadFunc) error {
-			readTrained := x.Weight
-			x.Weight = func(param string, first int, dst []float32) error {
-				if r.Plan.Trains(param) {
-					return readTrained(param, first, dst)
-				}
-				r.tick()
-				base(param, first, dst)
-				return nil
-			}
-			return write(x)
-		})
-	})
-}
-
-// exportTrained calls write on rank 0, which must read all of the model's own trained parameters in order.
-// The other ranks take part in gathering them. All return once write has.
-func (r *Run) exportTrained(write func(hf.Export) error) error {
-	if r.Plan.Rank != 0 {
-		for _, u := range r.gatherer().exportedUnits() {
-			if err := r.gatherer().unit(u); err != nil {
-				return err
-			}
-		}
-		return r.barrier()
-	}
-	x, err := r.newExport()
-	if err != nil {
-		return err
-	}
-	x.Weight = r.gatherer().weights()
-	if err := write(x); err != nil {
-		return err
-	}
-	return r.barrier()
-}
-
-// barrier waits for all ranks.
-func (r *Run) barrier() error {
-	if r.waitForRanks == nil {
-		return nil
-	}
-	return r.waitForRanks()
-}
+// TrainableParams counts the parameters that the run trains, and that its checkpoints hold.
+func (r *Run) TrainableParams() int64 { return imagefeed.TrainableParams(r.Plan.Options) }
 
 // Outline says in a line what the run does.
 func (r *Run) Outline() string {
@@ -323,7 +219,7 @@ func (r *Run) Describe(rec *record.Run) {
 	if i.Threads == 0 {
 		rec.Threads = record.Unknown[int]("the run uses GPUs")
 	}
-	r.describeModel(&rec.Model)
+	r.Model.describe(&rec.Model, &r.Plan.Options, r.Work.Train.selection())
 	replayExamples, replayTokens := d.Train.Replayed()
 	rec.Data = record.Data{
 		Fingerprint: record.Known(d.Fingerprint), HeldOutDigest: d.HeldOutDigest(),

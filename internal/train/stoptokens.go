@@ -23,6 +23,8 @@ type head struct {
 	config model.Config
 }
 
+func (m *InitialModel) head() head { return head{m.reader(m.weights), m.Config} }
+
 // embedding returns a reader of the embedding's rows instead.
 func (h head) embedding() head {
 	h.config.Tied = true
@@ -63,12 +65,12 @@ func (c rowCopies) apply(h head, first int, values []float32) {
 // checkStopTokens finds untrained tokens that end the data's replies. It plans their
 // initialization if train.init_stop_tokens is set, and warns otherwise.
 func (r *Run) checkStopTokens(log func(string, ...any)) {
-	if r.weights == nil || len(r.Data.StopTokens()) == 0 || r.Work.Resuming && !r.Work.Train.hasReferencePass() {
+	if r.Model.weights == nil || len(r.Data.StopTokens()) == 0 || r.Work.Resuming && !r.Work.Train.hasReferencePass() {
 		return
 	} else if r.Work.Resuming { // only for the reference model of Resume.NewPairs
 		log = orDiscard(nil)
 	}
-	h, tok := head{r.initialWeights(r.weights), r.Model.Config}, r.Data.Tokenizer
+	h, tok := r.Model.head(), r.Data.Tokenizer
 	rows := r.tokenRowsOf(h)
 	untrained := slices.DeleteFunc(slices.Clone(r.Data.StopTokens()), func(id int32) bool {
 		return !rows.Untrained(id) || r.hasTrainedRow(id)
@@ -77,12 +79,12 @@ func (r *Run) checkStopTokens(log func(string, ...any)) {
 		if len(untrained) == 0 || !tok.IsStop(source) || rows.Untrained(source) {
 			continue
 		}
-		r.rowCopies = rowCopies{}
+		r.Model.rowCopies = rowCopies{}
 		for _, id := range untrained {
 			if r.Plan.Adapter == nil && !r.Plan.Trains(h.config.HeadName()) {
 				log("warning: the model was not pretrained on %s, which ends the replies, so with a frozen LM head it may not learn to stop; add lm_head to train.unfreeze", tok.TokenBytes(id))
 			} else if r.Work.Train.InitStopTokens {
-				r.rowCopies[id] = source
+				r.Model.rowCopies[id] = source
 				log("weights: %s is untrained, so it starts from the LM head's row of %s", tok.TokenBytes(id), tok.TokenBytes(source))
 			} else if r.Work.Train.Generates() {
 				log("warning: the model was not pretrained on %s, which ends the replies, so it may never sample it:\n  - use an instruct model\n  - or begin with supervised training", tok.TokenBytes(id))
@@ -96,11 +98,11 @@ func (r *Run) checkStopTokens(log func(string, ...any)) {
 
 // hasTrainedRow reports whether the adapter that the run continues has a token's row of the LM head.
 func (r *Run) hasTrainedRow(id int32) bool {
-	if r.initial == nil {
+	if r.Model.adapter == nil {
 		return false
 	}
-	return r.Plan.Trains(r.Model.Config.HeadName()) || slices.Contains(r.initial.Spec.HeadRows, id) ||
-		r.Model.Config.Tied && slices.Contains(r.initial.Spec.EmbedRows, id)
+	return r.Plan.Trains(r.Model.Config.HeadName()) || slices.Contains(r.Model.adapter.Spec.HeadRows, id) ||
+		r.Model.Config.Tied && slices.Contains(r.Model.adapter.Spec.EmbedRows, id)
 }
 
 // untrainedTokens returns, in order, the tokens whose rows a LoRA run must train, because adapters
@@ -108,12 +110,12 @@ func (r *Run) hasTrainedRow(id int32) bool {
 // or in the LM head if the model must predict them. If none is predicted they are only named, because
 // some servers reject adapters with token rows.
 func (r *Run) untrainedTokens(log func(string, ...any)) (ids []int32) {
-	h, tok := head{r.initialWeights(r.weights), r.Model.Config}, r.Data.Tokenizer
-	if r.weights == nil || tok == nil || r.Work.Data.Random() || r.Work.Train.Generates() {
+	h, tok := r.Model.head(), r.Data.Tokenizer
+	if r.Model.weights == nil || tok == nil || r.Work.Data.Random() || r.Work.Train.Generates() {
 		return nil
 	}
 	// A trained head needs no rows, and PEFT has none for a head that the adapter has untied.
-	if r.Plan.Trains(h.config.HeadName()) || h.config.Tied != r.baseModel.Config.Tied {
+	if r.Plan.Trains(h.config.HeadName()) || h.config.Tied != r.Model.base.Config.Tied {
 		return nil
 	}
 	read, predicted := usedTokens(r.Data.Train, h.config.Vocab)
@@ -122,7 +124,7 @@ func (r *Run) untrainedTokens(log func(string, ...any)) (ids []int32) {
 	needed := false
 	for id := range int32(h.config.Vocab) {
 		stop := slices.Contains(r.Data.StopTokens(), id)
-		if !stop && !tok.Added(id) || r.newTokens[id] != nil {
+		if !stop && !tok.Added(id) || r.Model.newTokens[id] != nil {
 			continue
 		}
 		output := (stop || predicted[id]) && outputs.Untrained(id)

@@ -109,7 +109,7 @@ func TestUntrainedStopTokenStartsFromEOS(t *testing.T) {
 		}
 		defer exported.Close()
 		eos, _ := r.Data.Tokenizer.EndOfText()
-		before, after := head{r.weights.Read, r.Model.Config}, head{exported.Read, r.Model.Config}
+		before, after := head{r.Model.weights.Read, r.Model.Config}, head{exported.Read, r.Model.Config}
 		for id := range int32(r.Model.Config.Vocab) {
 			source := id
 			if id == stop && c.twin && c.enabled {
@@ -148,7 +148,7 @@ func TestLoRATrainsUntrainedStopToken(t *testing.T) {
 		if r.Data.Train.SharesPrefixes() != c.share {
 			t.Fatalf("%+v: the data shares prefixes: %v", c, !c.share)
 		}
-		if got := r.TrainedTokens(); slices.Equal(got, []int32{stop}) != twin || !twin && got != nil {
+		if got := r.Model.TokenRows; slices.Equal(got, []int32{stop}) != twin || !twin && got != nil {
 			t.Fatalf("twin %v: the trained tokens are %v; the stop token is %d", twin, got, stop)
 		}
 		_, _, errs, merged := together(t, w, 3, sharded(fsdp.FullShard), nil, nil)
@@ -182,7 +182,7 @@ func TestLoRATrainsUntrainedAddedTokensOfTheData(t *testing.T) {
 	noError(t, os.WriteFile(w.Data.Path[0], []byte(rows), 0o666))
 	w.Train.LoRA = LoRA{Rank: 2}
 	r := open(t, w)
-	if got := r.TrainedTokens(); !slices.Equal(got, []int32{think}) {
+	if got := r.Model.TokenRows; !slices.Equal(got, []int32{think}) {
 		t.Errorf("the trained tokens are %v, want only <think>, %d", got, think)
 	}
 }
@@ -204,7 +204,7 @@ func TestLoRATrainsSlightlyMovedRowOnlyInBaseModel(t *testing.T) {
 		chat := `{"messages": [{"role": "user", "content": "Ping?"}, {"role": "assistant", "content": "<think>Pong."}]}`
 		noError(t, os.WriteFile(w.Data.Path[0], []byte(chat), 0o666))
 		w.Train.LoRA = LoRA{Rank: 2}
-		if got := open(t, w).TrainedTokens(); slices.Contains(got, think) != isBase {
+		if got := open(t, w).Model.TokenRows; slices.Contains(got, think) != isBase {
 			t.Errorf("base model %t: the trained tokens are %v, and <think> is %d", isBase, got, think)
 		}
 	}
@@ -235,8 +235,8 @@ func TestLearnedStopTokenKeepsItsRow(t *testing.T) {
 		r, err := Check(t.Context(), w, RankEnv{}, device.Info{}, nil)
 		noError(t, err)
 		defer r.Close()
-		if doubt := r.checkChatBase([]int32{stop}); len(r.rowCopies) > 0 || r.TrainedTokens() != nil || doubt != nil {
-			t.Errorf("%s: the rows %v are copied and %v trained; %v", name, r.rowCopies, r.TrainedTokens(), doubt)
+		if doubt := r.checkChatBase([]int32{stop}); len(r.Model.rowCopies) > 0 || r.Model.TokenRows != nil || doubt != nil {
+			t.Errorf("%s: the rows %v are copied and %v trained; %v", name, r.Model.rowCopies, r.Model.TokenRows, doubt)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package train
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -131,4 +132,12 @@ func orDiscard(log func(string, ...any)) func(string, ...any) {
 		return func(string, ...any) {}
 	}
 	return log
+}
+
+// TaskDigest identifies the rows of train.task, and is empty without a task.
+func (r *Run) TaskDigest() string {
+	if r.task.rows == nil {
+		return ""
+	}
+	return hex.EncodeToString(r.task.rows.Fingerprint())
 }
