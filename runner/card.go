@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
 	"github.com/gofsdp/gofsdp/internal/export/serving"
@@ -63,12 +62,12 @@ func (r *preparedRank) describeTraining(sum train.Summary, finished bool) modelc
 
 // exportWithCard writes an export that includes the model card and the license files.
 func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t modelcard.Training) error {
-	exporter := train.NewExporter(r.run)
+	exporter := r.modelRecord.Exporter()
 	if r.start.Rank == 0 {
-		r.base.Media = r.run.Usage().Media
-		hasRecord := r.run.Data.Tokenizer != nil && !r.run.Work.Data.Random() && r.run.Usage().Fields()[usage.Key] != nil
+		r.base.Media = r.modelRecord.Record().Media
+		hasRecord := exporter.TokenizerConfig[hfcache.RecordKey] != nil
 		if hasRecord { // so checkpoint export, which reads that record, writes the same card
-			r.base.Usage = new(r.run.Usage())
+			r.base.Usage = new(r.modelRecord.Record())
 			r.base.Usage.Thinking = chat.Thinking(r.rec.Data.EnableThinking)
 		}
 		if spec := r.run.Plan.Adapter; spec != nil {

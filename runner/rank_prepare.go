@@ -12,7 +12,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -22,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // inputs identifies what a node's first rank has read.
@@ -39,6 +39,7 @@ type preparedRank struct {
 	*registeredRank
 	layout
 	run         *train.Run
+	modelRecord *trained.Recorder
 	checkpoints retention
 	base        modelcard.Base // on rank 0
 	baseType    string         // see train.Settings.BaseType
@@ -89,7 +90,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 		baseType = r.spec.Resume.InitialType()
 		work.Train.Export = floats.ExportType(work.Train.Export, baseType)
 		task := &work.Train.Task
-		stored := usage.Scoring{Marker: task.AnswerMarker, Pattern: task.AnswerPattern, Literal: r.spec.Resume.LiteralPattern}
+		stored := trained.Scoring{Marker: task.AnswerMarker, Pattern: task.AnswerPattern, Literal: r.spec.Resume.LiteralPattern}
 		stored = stored.Migrated()
 		task.AnswerMarker, task.AnswerPattern = stored.Marker, stored.Pattern
 	}
@@ -135,6 +136,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 			return nil, r.inputError(err)
 		}
 	}
+	modelRecord := trained.NewRecorder(run)
 	if err := run.OpenRewards(ctx, r.logf); err != nil {
 		return nil, r.inputError(err)
 	}
@@ -144,9 +146,9 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	}
 	if r.start.Rank == 0 {
 		if saved := r.spec.Resume.Data; saved != nil && saved.Serving.SpecialTokens { // perhaps from replies that were sampled
-			run.NoteHiddenTokens()
+			run.WritesHiddenTokens.Store(true)
 		}
-		r.rec.Data.Serving = surveyRows(run)
+		r.rec.Data.Serving = surveyRows(run, modelRecord)
 	}
 	r.rec.Device = record.Known(r.choice.Kind)
 	r.rec.Mesh = record.Known(run.Plan.Mesh.String())
@@ -159,6 +161,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 		registeredRank: r,
 		layout:         layout,
 		run:            run,
+		modelRecord:    modelRecord,
 		checkpoints:    all[0].Checkpoints,
 		base:           r.readBase(ctx, run),
 		baseType:       cmp.Or(baseType, run.Work.Train.BaseType(run.Model.Source)),

@@ -215,7 +215,7 @@ func (c *rewardCheck) Step(s record.StepReport) error {
 	if s.Agent != before.Agent {
 		serving.UpdateAgent(&c.rec.Data.Serving, s.Agent, c.run.Data)
 	}
-	serving.KeepHiddenTokens(&c.rec.Data.Serving, c.run.Data.Tokenizer, c.run.Usage())
+	serving.KeepHiddenTokens(&c.rec.Data.Serving, c.run.Data.Tokenizer, c.modelRecord.Record())
 	if found == nil && withdrawn == nil && c.rec.Data.Serving == before {
 		return nil
 	}

@@ -278,7 +278,7 @@ func (s *saver) write(sum train.Summary, saved savedState, read stateReader, sta
 	shard.ExportRounding = s.cfg.Train.ExportRounding
 	shard.BaseType = s.baseType
 	shard.LiteralPattern = !s.run.Work.Resuming || s.spec.Resume.LiteralPattern
-	exporter := train.NewExporter(s.run)
+	exporter := s.modelRecord.Exporter()
 	shard.Layout = exporter.Layout
 	shard.Corrections = s.run.Data.Corrections()
 	shard.Data = &record.Data{Rows: s.run.RowsAfter(sum.Steps)} // the launcher adds the rest

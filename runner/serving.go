@@ -9,17 +9,18 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // surveyRows returns what the serving files need to know of the rows, which the launcher never reads, and gives the
 // run's exports the description of its replies.
 // The rewards must be open, because the prompt of an episode has the schemas of its tools.
-func surveyRows(run *train.Run) record.Serving {
+func surveyRows(run *train.Run, modelRecord *trained.Recorder) record.Serving {
 	var described record.Run
 	run.Describe(&described)
 	s := serving.Survey(run.Data, run.Work.Data.Tools, described.Data.Serving)
-	serving.KeepHiddenTokens(&s, run.Data.Tokenizer, run.Usage())
-	run.SetReplies(serving.Inherit(&s, run.Data, run.Work.Data.Tools, run.Usage().Replies))
+	serving.KeepHiddenTokens(&s, run.Data.Tokenizer, modelRecord.Record())
+	modelRecord.Initial.Replies = serving.Inherit(&s, run.Data, run.Work.Data.Tools, modelRecord.Initial.Replies)
 	return s
 }
 

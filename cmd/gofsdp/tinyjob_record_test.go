@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 const drawnInstruction = "Continue:"
@@ -45,7 +45,7 @@ func (r *tinyJob) removeTemplateStop() {
 	id, _ := tok.ID(end)
 	for _, name := range []string{"base/config.json", "base/generation_config.json", "base/tokenizer_config.json"} {
 		content := regexp.MustCompile(`("eos_token_id": *)(\d+|\[[^\]]*\])`).ReplaceAllString(r.read(name), fmt.Sprint("${1}", id))
-		content = strings.Replace(content, usage.Key, "unused", 1)
+		content = strings.Replace(content, hfcache.RecordKey, "unused", 1)
 		r.write(name, regexp.MustCompile(`("eos_token": *)"[^"]*"`).ReplaceAllString(content, `${1}"`+end+`"`))
 	}
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
 	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -21,6 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
+	"github.com/gofsdp/gofsdp/internal/trained"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -44,12 +44,12 @@ func checkpointCard(
 
 // withServing adds what the files of a checkpoint or an adapter say about serving it. Either may be absent.
 func (o Options) withServing(ctx context.Context, base modelcard.Base, dir string) modelcard.Base {
-	content, _ := store.ReadFile(ctx, store.Join(dir, usage.File))
-	trained, recorded := usage.Parse(content)
-	base.Media = trained.Media
+	content, _ := store.ReadFile(ctx, store.Join(dir, hfcache.TokenizerConfigFile))
+	r, recorded := trained.ParseRecord(content)
+	base.Media = r.Media
 	if recorded {
-		trained.Prompts = cmp.Or(o.prompts, trained.Prompts)
-		base.Usage = &trained
+		r.Prompts = cmp.Or(o.prompts, r.Prompts)
+		base.Usage = &r
 	}
 	content, _ = store.ReadFile(ctx, store.Join(dir, hfcache.AdapterBaseFile))
 	var identity peft.Base
@@ -61,21 +61,21 @@ func (o Options) withServing(ctx context.Context, base modelcard.Base, dir strin
 	return base
 }
 
-// tokenizerConfig returns the keys of usage.File that differ in an export of source.
+// tokenizerConfig returns the keys of tokenizer_config.json that differ in an export of source.
 func (o Options) tokenizerConfig(ctx context.Context, source string) map[string]any {
-	r, _ := usage.Read(source)
+	r, _ := trained.ReadRecord(source)
 	if store.IsURI(source) {
-		content, _ := store.ReadFile(ctx, store.Join(source, usage.File)) // the export reads it too, and reports an error
-		r, _ = usage.Parse(content)
+		content, _ := store.ReadFile(ctx, store.Join(source, hfcache.TokenizerConfigFile)) // the export reads it too, and reports an error
+		r, _ = trained.ParseRecord(content)
 	}
 	if o.prompts == nil {
 		if r.Prompts != nil {
 			o.Log("note: %s includes the prompts of training, and so does this copy", source)
 		}
-		return usage.Migration(source)
+		return trained.Migration(source)
 	}
 	r.Prompts = o.prompts
-	return map[string]any{usage.Key: r}
+	return map[string]any{hfcache.RecordKey: r}
 }
 
 // checkpointBase reads the license in a checkpoint. If that has none, as from an earlier release, it asks the Hub.

@@ -16,15 +16,14 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
 	"github.com/gofsdp/gofsdp/internal/fetch"
-	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
+	"github.com/gofsdp/gofsdp/internal/trained"
 	"github.com/gofsdp/gofsdp/model"
 	"github.com/gofsdp/gofsdp/model/vision"
 )
@@ -38,7 +37,7 @@ type Options struct {
 	WithPrompts bool   // the export gets the system prompt and the instruction of training
 	Log         func(string, ...any)
 
-	prompts *usage.Prompts // with WithPrompts
+	prompts *trained.Prompts // with WithPrompts
 }
 
 // adapterKind returns what an adapter is exported as.

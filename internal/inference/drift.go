@@ -10,11 +10,11 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
-	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/train/drift"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 const noDigestNote = "note: %s has no recorded digest of its base, so it is not verified that %s has the weights that it was trained from"

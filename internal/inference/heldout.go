@@ -14,11 +14,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/trained"
 	"github.com/gofsdp/gofsdp/model"
 )
 
 // prepareHeldOut is eval --held-out. It splits the data of the model's run again, and scores all of the held-out rows.
-func (j Job) prepareHeldOut(ctx context.Context, in Input) (Work, error) {
+func (j Job) prepareHeldOut(ctx context.Context, in trained.Input) (Work, error) {
 	w, err := j.heldOutWork(ctx, in)
 	if err != nil {
 		return Work{}, err
@@ -33,7 +34,7 @@ func (j Job) prepareHeldOut(ctx context.Context, in Input) (Work, error) {
 
 // heldOutOnServer is eval --held-out with the replies of a server.
 func (j Job) heldOutOnServer(
-	ctx context.Context, in Input, server Server, replies io.Writer, log func(string, ...any),
+	ctx context.Context, in trained.Input, server Server, replies io.Writer, log func(string, ...any),
 ) (*record.Task, error) {
 	w, err := j.heldOutWork(ctx, in)
 	if err != nil {
@@ -55,7 +56,7 @@ func (j Job) heldOutOnServer(
 }
 
 // heldOutWork returns the settings of the model's run, with local paths.
-func (j Job) heldOutWork(ctx context.Context, in Input) (train.Work, error) {
+func (j Job) heldOutWork(ctx context.Context, in trained.Input) (train.Work, error) {
 	if in.Trained.Run == nil {
 		return train.Work{}, exit.User(fmt.Errorf(
 			"--held-out: %q is neither a run directory nor its model or adapter; name one, or the files to evaluate", j.Config.Model))
@@ -67,21 +68,21 @@ func (j Job) heldOutWork(ctx context.Context, in Input) (train.Work, error) {
 	w.Data.Replay, w.Data.ReplayPrompts = 0, nil
 	w.Data.CacheDir = j.Rows.CacheDir
 	if err := fetch.Data(ctx, &w.Data, &w.Train.Task.Path, j.Log); err != nil {
-		return w, exit.User(in.unreadableRunData(err))
+		return w, exit.User(unreadableRunData(in, err))
 	}
 	return w, nil
 }
 
-func (in Input) unreadableRunData(err error) error {
+func unreadableRunData(in trained.Input, err error) error {
 	return fmt.Errorf("--held-out reads the data that %q names, with relative paths from this directory: %w", in.Trained.ConfigFile, err)
 }
 
 // loadHeldOut returns the task of the rows that w holds out. It sets input.dataset, which the caller closes also after an error.
-func loadHeldOut(ctx context.Context, in Input, w train.Work, input *passInput, cfg model.Config) (*task.Task, error) {
+func loadHeldOut(ctx context.Context, in trained.Input, w train.Work, input *passInput, cfg model.Config) (*task.Task, error) {
 	w.Data = input.settings(w.Data)
 	d, err := w.OpenData(ctx, cfg, input.tok, nil)
 	if err != nil {
-		return nil, in.unreadableRunData(err)
+		return nil, unreadableRunData(in, err)
 	}
 	input.dataset, input.images = d, d.Images
 	now := d.HeldOut.Tokens()
@@ -101,12 +102,12 @@ func loadHeldOut(ctx context.Context, in Input, w train.Work, input *passInput, 
 }
 
 // heldOutSettings returns the run's way to score a reply, with the flags of eval on top.
-func heldOutSettings(run, flags task.Settings, in Input) task.Settings {
+func heldOutSettings(run, flags task.Settings, in trained.Input) task.Settings {
 	run.Limit, run.Batch, run.MinAccuracy = flags.Limit, flags.Batch, flags.MinAccuracy
 	run.MaxNewTokens = cmp.Or(flags.MaxNewTokens, run.MaxNewTokens)
 	run.Think = run.Think || flags.Think
 	run.Aliases = run.Aliases || flags.Aliases
-	if in.isExplicit("train.task.answer_marker") || flags.AnswerPattern != "" {
+	if in.IsExplicit("train.task.answer_marker") || flags.AnswerPattern != "" {
 		run.AnswerMarker, run.AnswerPattern = flags.AnswerMarker, flags.AnswerPattern
 	}
 	return run

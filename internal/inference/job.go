@@ -12,10 +12,10 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // The results of an inference job, in its run directory.
@@ -110,7 +110,7 @@ func (j Job) RunAlone(ctx context.Context) error {
 // Prepare reads the input. It needs no device or weights.
 func (j Job) Prepare(ctx context.Context) (Work, error) {
 	t := j.Config.Train
-	in := Input{Args: j.Config.Data.Path, Explicit: j.Explicit, Rows: &j.Rows, ForLoss: t.Inference == train.InferLoss, Log: j.Log}
+	in := trained.Input{Args: j.Config.Data.Path, Explicit: j.Explicit, Rows: &j.Rows, ForLoss: t.Inference == train.InferLoss, Log: j.Log}
 	in.Trained = j.loadTrained(ctx)
 	j.setCode(in.Trained)
 	if AnswersRows(j.Config) {
@@ -120,7 +120,7 @@ func (j Job) Prepare(ctx context.Context) (Work, error) {
 	if j.Model.Env.Rank != 0 {
 		j.Send = func(Output) error { return nil }
 	}
-	if !in.isExplicit("data.sequence_length") {
+	if !in.IsExplicit("data.sequence_length") {
 		j.Rows.SequenceLength = 0 // follows the model
 	}
 	switch t.Inference {
@@ -142,25 +142,21 @@ func (j *Job) setCode(record trained.Model) {
 	t := j.Config.Train
 	j.Model.GRPO = t.GRPO
 	j.Model.Log = j.Log
-	if t.UsesRewards() && !hasTools(j.Model.GRPO) {
+	if t.UsesRewards() && !j.Model.GRPO.HasTools() {
 		j.Model.GRPO = grpo.Settings{} // a training config's task is scored as in its run, without the rewards
 	}
 	callsTools := t.Inference != train.InferLoss && t.Inference != train.InferDrift
-	if !record.Tools && j.Model.GRPO.Episode != "" && !slices.Contains(j.Explicit, separateReasoningKey) {
+	if !record.Tools && j.Model.GRPO.Episode != "" && !slices.Contains(j.Explicit, trained.SeparateReasoningKey) {
 		j.Model.GRPO.SeparateReasoning = true // as in a new run
 	}
-	followsNoRows := len(j.Config.Data.Path) == 0 // with rows, FollowTraining sets the key
-	if record.SeparateReasoning && j.Model.GRPO.Episode != "" && followsNoRows && !slices.Contains(j.Explicit, separateReasoningKey) {
+	followsNoRows := len(j.Config.Data.Path) == 0 // with rows, Input.Follow sets the key
+	if record.SeparateReasoning && j.Model.GRPO.Episode != "" && followsNoRows && !slices.Contains(j.Explicit, trained.SeparateReasoningKey) {
 		j.Model.GRPO.SeparateReasoning = true
-		j.Log("note: as in training, %s=true", separateReasoningKey)
+		j.Log("note: as in training, %s=true", trained.SeparateReasoningKey)
 	}
-	if record.Tools && !hasTools(j.Model.GRPO) && callsTools {
+	if record.Tools && !j.Model.GRPO.HasTools() && callsTools {
 		j.Log("note: the model was trained with tools, and has none here; name them with --tool or --environment, or its loop with --episode")
 	}
-}
-
-func hasTools(g grpo.Settings) bool {
-	return len(g.Tools) > 0 || g.EnvironmentFactory != "" || g.Episode != ""
 }
 
 func (j Job) report(format string, args ...any) {
@@ -175,12 +171,12 @@ func (j Job) sendResult(result any, task *record.Task) error {
 	return j.Send(Output{Result: append(line, '\n'), Task: task})
 }
 
-func (j Job) prepareRows(ctx context.Context, in Input) (Work, error) {
+func (j Job) prepareRows(ctx context.Context, in trained.Input) (Work, error) {
 	t := j.Config.Train
-	if hasTools(j.Model.GRPO) {
+	if j.Model.GRPO.HasTools() {
 		in.GRPO = &j.Model.GRPO
 	}
-	if err := in.FollowTraining(ctx, j.Model); err != nil {
+	if err := j.Model.completeInput(ctx, in); err != nil {
 		return Work{}, err
 	}
 	pass, err := j.Model.PrepareAnswers(ctx, *in.Rows, t.Task.Batch, t.Sample,
@@ -194,15 +190,15 @@ func (j Job) prepareRows(ctx context.Context, in Input) (Work, error) {
 	return Work{[]*Pass{pass}, func(err error) error { return err }}, err
 }
 
-func (j Job) preparePrompt(ctx context.Context, in Input) (Work, error) {
+func (j Job) preparePrompt(ctx context.Context, in trained.Input) (Work, error) {
 	var whole bytes.Buffer
 	var reply Reply
 	t, out := j.Config.Train, newTextStream(cmp.Or[io.Writer](j.Stream, &whole))
 	prompt := Prompt{
 		Text:          t.Sample.Prompts[0],
-		Chat:          j.Rows.Template.Chat || hasTools(j.Model.GRPO),
+		Chat:          j.Rows.Template.Chat || j.Model.GRPO.HasTools(),
 		Images:        j.Images,
-		ImageTokens:   in.ImageLimit(j.Model),
+		ImageTokens:   j.Model.imageLimit(in),
 		Videos:        j.Videos,
 		VideoSettings: in.VideoSettings(),
 	}
@@ -222,13 +218,13 @@ func (j Job) preparePrompt(ctx context.Context, in Input) (Work, error) {
 	}}, err
 }
 
-func (j Job) prepareTask(ctx context.Context, in Input, sendReply func(Output) error) (Work, error) {
+func (j Job) prepareTask(ctx context.Context, in trained.Input, sendReply func(Output) error) (Work, error) {
 	in.Task = new(j.Config.Train.Task)
 	in.Task.Path = in.Rows.Path
-	if hasTools(j.Model.GRPO) || len(j.Model.GRPO.Rewards) > 0 {
+	if j.Model.GRPO.HasTools() || len(j.Model.GRPO.Rewards) > 0 {
 		in.GRPO = &j.Model.GRPO
 	}
-	if err := in.FollowTraining(ctx, j.Model); err != nil {
+	if err := j.Model.completeInput(ctx, in); err != nil {
 		return Work{}, err
 	}
 	if err := j.checkTrainedRows(ctx, in); err != nil {

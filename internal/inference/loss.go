@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"math"
-	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // Loss is the result of eval without a task.
@@ -25,20 +25,20 @@ type sourceReport struct {
 
 // prepareLoss evaluates the files as the model was trained. Those of different data.sources are evaluated
 // separately, each with its own settings.
-func (j Job) prepareLoss(ctx context.Context, in Input) (w Work, _ error) {
-	parts, sources := in.bySource(ctx)
+func (j Job) prepareLoss(ctx context.Context, in trained.Input) (w Work, _ error) {
+	parts, sources := in.BySource(ctx)
 	if len(parts) < 2 {
-		parts = []Input{in}
+		parts = []trained.Input{in}
 	}
 	losses := make([]Loss, len(parts))
 	for i, part := range parts {
-		if err := part.FollowTraining(ctx, j.Model); err != nil {
+		if err := j.Model.completeInput(ctx, part); err != nil {
 			return w, errors.Join(err, w.Close())
 		}
 		if err := j.checkTrainedRows(ctx, part); err != nil {
 			return w, errors.Join(err, w.Close())
 		}
-		if rows := part.Rows; rows.SequenceLength == 0 && !rows.WholeRows && rows.LongRows == "truncate" && !part.isExplicit("data.long_rows") {
+		if rows := part.Rows; rows.SequenceLength == 0 && !rows.WholeRows && rows.LongRows == "truncate" && !part.IsExplicit("data.long_rows") {
 			rows.LongRows = "error" // the example exceeds the model's limit
 		}
 		pass, err := j.Model.PrepareLoss(ctx, *part.Rows, j.Log, &losses[i].Evaluation, &losses[i].bytes)
@@ -63,31 +63,6 @@ func (j Job) prepareLoss(ctx context.Context, in Input) (w Work, _ error) {
 		return j.sendResult(total.report(), nil)
 	}
 	return w, nil
-}
-
-// bySource groups the files by the source of the model's run that they follow. It returns nothing
-// unless that run has several.
-func (in Input) bySource(ctx context.Context) (parts []Input, sources []int) {
-	run := in.Trained.Run
-	if len(in.Args) < 2 || run == nil || len(run.Data.Sources) < 2 || sameFiles(run.Data.Validation, in.Args) {
-		return nil, nil
-	}
-	if len(in.Args) != len(in.Rows.Path) { // a Hub dataset has several files
-		in.Args = in.Rows.Path
-	}
-	for i, path := range in.Rows.Path {
-		source := run.Data.ReadingOf(ctx, []string{path}, in.Rows.Format, true).Source
-		if !slices.Contains(sources, source) {
-			empty, rows := in, *in.Rows
-			empty.Args = nil
-			empty.Rows = &rows
-			rows.Path = nil
-			parts, sources = append(parts, empty), append(sources, source)
-		}
-		part := &parts[slices.Index(sources, source)]
-		part.Args, part.Rows.Path = append(part.Args, in.Args[i]), append(part.Rows.Path, path)
-	}
-	return parts, sources
 }
 
 // add includes the evaluation of other files.

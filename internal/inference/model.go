@@ -20,11 +20,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/trained"
 	"github.com/gofsdp/gofsdp/model"
 )
-
-// defaultEvalLength is the sequence length for plain text, and the least for examples.
-const defaultEvalLength = 512
 
 // Model is a saved model on one rank's device. Each Prepare method reads its input, and returns a Pass whose plan is
 // sized for that. Without a Device, the weights are not needed, and the pass can only be planned.
@@ -226,7 +224,7 @@ func (m Model) prepareTask(
 		}
 		d.Digest = string(t.Fingerprint())
 		if t.MultipleChoice() {
-			planEvaluation(o, min(max(t.Length(), defaultEvalLength), o.Model.MaxPositions))
+			planEvaluation(o, min(max(t.Length(), trained.DefaultEvalLength), o.Model.MaxPositions))
 			o.SharePrefixes, d.Sequences = true, t.Sequences(o.SeqLen)
 		} else {
 			o.Decoding = decode.BatchShape(s.Batch, min(t.Length(), o.Model.MaxPositions))

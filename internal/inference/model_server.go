@@ -11,7 +11,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/eval/openai"
@@ -20,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // Server is an OpenAI-compatible server to evaluate.
@@ -66,10 +66,10 @@ func (server Server) check(
 	defer client.Close()
 	imagefeed.NoteVideoLimits(images, orDiscard(log))
 	imagefeed.WarnOfDamage(images, orDiscard(log))
-	trained, _ := usage.Read(tok.Dir())
+	used, _ := trained.ReadRecord(tok.Dir())
 	return servercheck.Check{
 		Task: t, Tokenizer: tok, Images: images, Client: client, URL: server.URL, Model: server.Model, Against: server.Against,
-		Parallel: s.Batch, MinAccuracy: s.MinAccuracy, Log: orDiscard(log), WritesHiddenTokens: trained.HiddenTokens,
+		Parallel: s.Batch, MinAccuracy: s.MinAccuracy, Log: orDiscard(log), WritesHiddenTokens: used.HiddenTokens,
 	}.Run(ctx, replies)
 }
 
@@ -86,8 +86,8 @@ func (m Model) openWithoutWeights() (*tokenizer.Tokenizer, func(data.Settings) d
 		if err != nil {
 			return nil, nil, err
 		}
-		trained, _ := usage.Read(m.Name)
-		return tok, func(s data.Settings) data.Settings { return trained.Complete(s).ForImages(m.Name, tok.VocabSize()) }, nil
+		used, _ := trained.ReadRecord(m.Name)
+		return tok, func(s data.Settings) data.Settings { return used.Complete(s).ForImages(m.Name, tok.VocabSize()) }, nil
 	}
 	input, err := m.inputWithoutWeights()
 	if err != nil {

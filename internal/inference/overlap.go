@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // overlapTimeout bounds the search for a task's rows in the training data, which may be large.
@@ -21,7 +22,7 @@ const overlapTimeout = 10 * time.Second
 
 // checkTrainedRows counts the rows that any stage of the model's training had in its training split, if this machine can read that.
 // A score on such rows may be what the user wants to see, but it must not pass a minimum accuracy.
-func (j Job) checkTrainedRows(ctx context.Context, in Input) error {
+func (j Job) checkTrainedRows(ctx context.Context, in trained.Input) error {
 	if j.Model.Env.Rank != 0 {
 		return nil
 	}
@@ -54,10 +55,10 @@ func (j Job) checkTrainedRows(ctx context.Context, in Input) error {
 }
 
 // findTrainedRows finds none if it cannot read the run's data.
-func (j Job) findTrainedRows(ctx context.Context, in Input, run config.Config) data.TrainedRows {
+func (j Job) findTrainedRows(ctx context.Context, in trained.Input, run config.Config) data.TrainedRows {
 	w := train.Work{Data: run.Data, Train: run.Train}
 	w.Data.CacheDir = in.Rows.CacheDir
-	if sameFiles(w.Data.Path, in.Args) { // the run may have started in another directory
+	if trained.SameFiles(w.Data.Path, in.Args) { // the run may have started in another directory
 		w.Data.Path = in.Rows.Path
 	}
 	isLocal := func(path string) bool { return hfcache.Exists(path) || strings.ContainsAny(path, "*?[") }

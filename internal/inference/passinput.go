@@ -6,11 +6,11 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/trained"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -26,8 +26,8 @@ type passInput struct {
 
 // settings returns s with images enabled, if the model supports them. Without a limit in s, that of the model's training applies.
 func (in *passInput) settings(s data.Settings) data.Settings {
-	trained, _ := usage.Read(in.tok.Dir())
-	s = trained.Complete(imagefeed.Enable(s, in.src))
+	used, _ := trained.ReadRecord(in.tok.Dir())
+	s = used.Complete(imagefeed.Enable(s, in.src))
 	s.Images.MaxTokens = cmp.Or(s.Images.MaxTokens, imagefeed.DefaultMaxTokens)
 	return s
 }
@@ -35,7 +35,7 @@ func (in *passInput) settings(s data.Settings) data.Settings {
 // defaultLossLength returns the sequence length for settings without one. It leaves any error to the reading that follows.
 func (in *passInput) defaultLossLength(ctx context.Context, s data.Settings, cfg model.Config) int {
 	const unit = 64
-	length := defaultEvalLength
+	length := trained.DefaultEvalLength
 	s = in.settings(s)
 	s.SequenceLength, s.LongRows, s.WholeRows = cfg.MaxPositions, "truncate", false
 	if d, err := train.OpenHeldOut(ctx, s, cfg, in.tok, nil); err == nil {

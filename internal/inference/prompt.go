@@ -8,7 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
-	"github.com/gofsdp/gofsdp/internal/planner/trained"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // loadTrained reads how the job's model was trained.

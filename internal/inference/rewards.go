@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // rewardReport is the output of eval --json with tools or rewards.
@@ -62,7 +63,7 @@ func (m meanReward) describe(episodes int) string {
 }
 
 // prepareRewards scores an episode of each row. sendReply is the Send of this rank, whichever it is.
-func (j Job) prepareRewards(ctx context.Context, in Input, sendReply func(Output) error) (Work, error) {
+func (j Job) prepareRewards(ctx context.Context, in trained.Input, sendReply func(Output) error) (Work, error) {
 	var replies []Output // a failed attempt sends none
 	var scores RewardScores
 	in.Task.MaxNewTokens = cmp.Or(in.Task.MaxNewTokens, LongTokens)

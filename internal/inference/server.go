@@ -9,6 +9,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // RunOnServer evaluates the job's task with Model.TaskOnServer. It downloads the rows, and the model without its weights.
@@ -24,7 +25,7 @@ func (j Job) RunOnServer(ctx context.Context, server Server, replies io.Writer, 
 	j.Rows.SequenceLength = 0 // as in Prepare
 	task := j.Config.Train.Task
 	task.Path = j.Rows.Path
-	in := Input{Args: j.Config.Data.Path, Explicit: j.Explicit, Rows: &j.Rows, Task: &task, Log: j.Log}
+	in := trained.Input{Args: j.Config.Data.Path, Explicit: j.Explicit, Rows: &j.Rows, Task: &task, Log: j.Log}
 	in.Trained = j.loadTrained(ctx)
 	if in.Trained.Tools {
 		j.Log("note: the model was trained on episodes, and --server scores single replies, with only the tools that the rows list")
@@ -32,7 +33,7 @@ func (j Job) RunOnServer(ctx context.Context, server Server, replies io.Writer, 
 	if heldOut {
 		return j.heldOutOnServer(ctx, in, server, replies, report)
 	}
-	if err := in.FollowTraining(ctx, j.Model); err != nil {
+	if err := j.Model.completeInput(ctx, in); err != nil {
 		return nil, err
 	}
 	if err := j.checkTrainedRows(ctx, in); err != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
-	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // valueChooser sets the keys that follow from the measured data, and checks the whole configuration.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
-	"github.com/gofsdp/gofsdp/internal/planner/trained"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // chooseRowKeys chooses the columns, and gives the data section's other open keys the values of the model's training.

@@ -11,12 +11,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
-	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/preflight"
 	"github.com/gofsdp/gofsdp/internal/preflight/jobtime"
 	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 	"github.com/gofsdp/gofsdp/internal/rl/pydeps"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // draft is the configuration that the stages of New fill in, with the reasons for its values.

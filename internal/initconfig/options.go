@@ -14,10 +14,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
-	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // draftBuilder fills a draft with what the flags, the recipe and the model decide. It reads no rows.

@@ -14,8 +14,8 @@ const module = "github.com/gofsdp/gofsdp"
 // folderOrder lists the folders from the top down. Outside tests, a folder imports only later ones.
 var folderOrder = strings.Fields(`
 	cmd bench internal/cluster internal/initconfig runner internal/preflight internal/backend internal/export deploy ray
-	internal/inference internal/planner config internal/report internal/train internal/rl internal/eval internal/batch
-	internal/decode internal/fetch internal/checkpoint fsdp internal/data model nccl collective cuda cpu launcher
+	internal/inference internal/planner internal/trained config internal/report internal/train internal/rl internal/eval
+	internal/batch internal/decode internal/fetch internal/checkpoint fsdp internal/data model nccl collective cuda cpu launcher
 	internal/safetensors internal/kernel device internal/record internal/storage internal/base`)
 
 // bans lists the imports that are forbidden although they point down. Both sides are folders, separated by spaces.
@@ -24,7 +24,7 @@ var bans = []struct{ importers, imported, why string }{
 		"fsdp model internal/train internal/rl internal/eval internal/decode internal/batch internal/checkpoint", "cpu cuda nccl launcher",
 		"training reaches hardware only through device.Device and collective.Comm",
 	},
-	{"config internal/planner", "cpu cuda", "settings and predictions must not depend on the machine that computes them"},
+	{"config internal/trained internal/planner", "cpu cuda", "settings and predictions must not depend on the machine that computes them"},
 	{"internal/report", "fsdp model", "a report reads the run directory alone, so that it opens the runs of every release"},
 	{"fsdp model", "internal/data internal/record", "the runtime takes token ids, and knows neither datasets nor runs"},
 	{"launcher ray", "device fsdp config", "they start processes, and know no tensors"},

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/pack"
@@ -174,4 +175,17 @@ func (s Settings) warnOfFewSteps(set *pack.Dataset, ranks, maxEpochs int, log fu
 	}
 	log("warning: this fine-tune has only %s (%s of %s, in batches of %d), which may be too few to learn%s",
 		text.Count(steps, "step"), text.Count(s.Epochs, "epoch"), text.Count(set.Packs(), "sequence"), s.Batch, text.Remedies(append(remedies, fix)...))
+}
+
+// RowsAfter says what has become of each row after that many steps. It is nil for random data.
+func (r *Run) RowsAfter(steps int) *rowcount.Counts {
+	s := r.Work.Train
+	if s.Generates() {
+		return r.Data.RowsAfter(steps * s.GRPO.PromptsPerStep)
+	}
+	packs := steps * s.stepSequences()
+	if s.Steps == 0 && s.padsLastStep(r.Data.Train) {
+		packs = min(packs, s.Epochs*r.Data.Train.Packs())
+	}
+	return r.Data.RowsAfter(packs)
 }

@@ -182,7 +182,6 @@ func (r *Run) prepareParts(ctx context.Context, env RankEnv, m openedModel, log 
 	if err := r.planImages(env, log); err != nil {
 		return err
 	}
-	r.usage.checked = r.describeUse()
 	r.samples.choose(ctx, w, r.thinking, log)
 	if !w.Resuming {
 		log("weights: %s", r.Model.origin())

@@ -26,7 +26,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
+
+func init() {
+	train.ExporterWithRecord = func(r *train.Run) train.Exporter { return trained.NewRecorder(r).Exporter() }
+}
 
 // These tests compare a run with what generate and eval make of its model.
 

@@ -84,7 +84,7 @@ func recordEpisodes(t *testing.T, root string) (compare func(*testing.T)) {
 	base, adapterDir := agentWork(t, "qwen3"), filepath.Join(root, "agent-adapter")
 	adapted := base
 	adapted.Train.LoRA = LoRA{Rank: 2}
-	noError(t, atomicfile.WriteNewDir("the adapter", adapterDir, NewExporter(trainAgent(t, adapted, randomCalls).Run).WriteAdapter))
+	noError(t, atomicfile.WriteNewDir("the adapter", adapterDir, ExporterWithRecord(trainAgent(t, adapted, randomCalls).Run).WriteAdapter))
 
 	const chat = `{"prompt":[{"role":"system","content":"S"},{"role":"user","content":"Task %d"}],"start":%d}`
 	results, settings := map[string]grpoResult{}, map[string]grpo.Settings{}

@@ -26,6 +26,9 @@ var (
 	NoError         = noError
 )
 
+// ExporterWithRecord adds the model's record. consumers_test.go sets it, because package trained imports this one.
+var ExporterWithRecord func(*Run) Exporter
+
 // MergeIntoEngine gives the engine the weights of the merged bf16 export. It is collective.
 func (r *Run) MergeIntoEngine() error {
 	x := NewExporter(r)
@@ -36,7 +39,7 @@ func (r *Run) MergeIntoEngine() error {
 // Export is Exporter.WriteModel into a new directory, which only rank 0 creates.
 func (r *Run) Export(dir string) error {
 	if r.Plan.Rank > 0 {
-		return NewExporter(r).WriteModel(nil)
+		return ExporterWithRecord(r).WriteModel(nil)
 	}
-	return atomicfile.WriteNewDir("the model", dir, NewExporter(r).WriteModel)
+	return atomicfile.WriteNewDir("the model", dir, ExporterWithRecord(r).WriteModel)
 }

@@ -41,7 +41,8 @@ type Exporter struct {
 	modelTokenizer bool // data.tokenizer is the model's
 }
 
-// NewExporter returns the exporter of r as it is now. Writing weights needs a run that has started.
+// NewExporter returns the exporter of r as it is now, without the model's record, which package trained adds.
+// Writing weights needs a run that has started.
 func NewExporter(r *Run) Exporter {
 	s := &r.Work.Train
 	e := Exporter{
@@ -57,9 +58,6 @@ func NewExporter(r *Run) Exporter {
 	}
 	if s.Export == "bf16" {
 		e.Type = safetensors.BF16
-	}
-	if r.Data.Tokenizer != nil && !e.randomData {
-		e.TokenizerConfig = r.Usage().Fields()
 	}
 	return e
 }

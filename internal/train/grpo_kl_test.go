@@ -130,7 +130,7 @@ func TestKLReferenceIsContinuedAdapter(t *testing.T) {
 	r, dir := openOn(t, w, cpuDevice(t)), t.TempDir()
 	_, err := r.Train(t.Context(), &seen{})
 	noError(t, err)
-	noError(t, NewExporter(r).WriteAdapter(func(name string) (io.WriteCloser, error) { return os.Create(filepath.Join(dir, name)) }))
+	noError(t, ExporterWithRecord(r).WriteAdapter(func(name string) (io.WriteCloser, error) { return os.Create(filepath.Join(dir, name)) }))
 
 	w.Train.LoRA, w.Train.GRPO.Beta = LoRA{}, 0.04
 	var saw seen

@@ -53,7 +53,7 @@ func newGRPOTrainer(r *Run) trainer {
 	g := decode.NewTextGenerator(r.Engine, r.Data.Tokenizer, r.Data.StopTokens(), decode.Sampler{TopP: 1})
 	r.grader.Runner().Images.Attach(r.images, r.Engine)
 	t := &grpo.Trainer{Grader: r.grader, Generator: g.Generator, Steps: r.Steps()}
-	replies := hiddenReplies{isHidden: specialtokens.InReplies(r.Data), report: r.NoteHiddenTokens}
+	replies := hiddenReplies{isHidden: specialtokens.InReplies(r.Data), report: func() { r.WritesHiddenTokens.Store(true) }}
 	return &grpoTrainer{Trainer: t, data: r.Data, evalPrompts: r.Work.Train.EvalPacks, hidden: replies}
 }
 

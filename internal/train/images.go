@@ -42,8 +42,8 @@ func (r *Run) planImages(env RankEnv, log func(string, ...any)) (err error) {
 			text.Count(videos, "distinct video"), text.Count(table.Len()-videos, "image"), text.Count(table.MaxTokens(), "token"), state)
 		r.videos = imagefeed.WatchVideos(table, o.GPU, env.Warner(log))
 	}
-	imagefeed.WarnOfLimit(r.Model.Dir, r.Work.imageLimit(), log)
-	sizes := data.ImageSettings{MinTokens: r.Work.Data.Images.MinTokens, MaxTokens: r.Work.imageLimit()}
+	imagefeed.WarnOfLimit(r.Model.Dir, r.Work.ImageLimit(), log)
+	sizes := data.ImageSettings{MinTokens: r.Work.Data.Images.MinTokens, MaxTokens: r.Work.ImageLimit()}
 	imagefeed.WarnOfMinimum(sizes, r.Model.Dir, log)
 	imagefeed.WarnOfRate(s.Vision.LR, s.LR, log)
 	if r.Plan, err = fsdp.NewPlan(o); err != nil {
@@ -52,7 +52,8 @@ func (r *Run) planImages(env RankEnv, log func(string, ...any)) (err error) {
 	return env.CheckFit(r.Plan, r.info)
 }
 
-func (w Work) imageLimit() int { return cmp.Or(w.Data.Images.MaxTokens, imagefeed.DefaultMaxTokens) }
+// ImageLimit returns the maximum tokens per image.
+func (w Work) ImageLimit() int { return cmp.Or(w.Data.Images.MaxTokens, imagefeed.DefaultMaxTokens) }
 
 // VideoDamage returns the damage that this rank has found in video files so far.
 func (r *Run) VideoDamage() record.VideoDamage {

@@ -297,7 +297,7 @@ func TestBaseModelWithAdapterStopsInPEFT(t *testing.T) {
 	r := openOn(t, w, dev)
 	_, err = r.Train(t.Context(), &seen{})
 	noError(t, err)
-	for name, stream := range map[string]func(func(string) (io.WriteCloser, error)) error{"adapter": NewExporter(r).WriteAdapter, "model": NewExporter(r).WriteModel} {
+	for name, stream := range map[string]func(func(string) (io.WriteCloser, error)) error{"adapter": ExporterWithRecord(r).WriteAdapter, "model": ExporterWithRecord(r).WriteModel} {
 		noError(t, atomicfile.WriteNewDir(name, filepath.Join(dir, name), stream))
 	}
 	var replies map[string][]string

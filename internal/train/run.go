@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -113,6 +114,8 @@ type Run struct {
 	AfterStep func(Summary) error
 	// RewardConventions is record.GRPO.Conventions. OpenRewards sets it.
 	RewardConventions map[string]string
+	// WritesHiddenTokens is set once sampled replies have had tokens that servers hide. A checkpoint reads it in the background.
+	WritesHiddenTokens atomic.Bool
 
 	info   device.Info
 	dev    device.Device
@@ -124,7 +127,6 @@ type Run struct {
 	videos *imagefeed.VideoWatch // nil without videos
 
 	thinking   thinkingMode
-	usage      usageState
 	task       taskEvaluation
 	samples    sampleSet
 	forgetting forgetting.Tracker

@@ -158,7 +158,7 @@ func trlWork(t *testing.T, root string) (Work, string) {
 	adapted.Train.LoRA = LoRA{Rank: 2}
 	first, adapterDir := openOn(t, adapted, cpuDevice(t)), filepath.Join(root, "adapter")
 	_, err := first.Train(t.Context(), &seen{})
-	noError(t, errors.Join(err, atomicfile.WriteNewDir("the adapter", adapterDir, NewExporter(first).WriteAdapter)))
+	noError(t, errors.Join(err, atomicfile.WriteNewDir("the adapter", adapterDir, ExporterWithRecord(first).WriteAdapter)))
 	return base, adapterDir
 }
 

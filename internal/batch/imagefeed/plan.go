@@ -4,11 +4,14 @@ package imagefeed
 
 import (
 	"fmt"
+	"path/filepath"
 	"slices"
+
+	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -33,8 +36,8 @@ func Enable(s data.Settings, src model.Source) data.Settings {
 
 // WarnOfLimit logs a warning if the model in dir is an export whose image processor allows fewer tokens than maxTokens.
 func WarnOfLimit(dir string, maxTokens int, log func(string, ...any)) {
-	trained, _ := usage.Read(dir)
-	if p, err := pixels.LoadProcessor(dir); err == nil && p.MaxTokens() < maxTokens && trained.ImageTokens > 0 {
+	config, _ := textfile.Read(filepath.Join(dir, hfcache.TokenizerConfigFile)) // a missing file records no limit
+	if p, err := pixels.LoadProcessor(dir); err == nil && p.MaxTokens() < maxTokens && gjson.GetBytes(config, hfcache.ImageTokensKey).Int() > 0 {
 		log("warning: the model keeps the limit of %d tokens per image from its training, which is below data.images.max_tokens; "+
 			"to raise it, copy the image processor's files from the original model", p.MaxTokens())
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/base/usercache"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -24,7 +23,7 @@ import (
 )
 
 const (
-	tokenizerConfigFile  = "tokenizer_config.json"
+	tokenizerConfigFile  = hfcache.TokenizerConfigFile
 	generationConfigFile = "generation_config.json"
 	templateFile         = "chat_template.jinja"
 )
@@ -190,7 +189,7 @@ func (f *Folder) TokenizerDir(base model.Source) (string, error) {
 	}
 	dir, err := f.dirWith(files, own)
 	// gofsdp's own adapters list the tokens that they were trained to stop at.
-	foreign := !has(hfcache.AdapterBaseFile) || !bytes.Equal(own.template(), fromBase.template()) && !f.sampledPastEndOfTurn()
+	foreign := !has(hfcache.AdapterBaseFile) || !bytes.Equal(own.template(), fromBase.template()) && !own.sampledPastEndOfTurn()
 	if err == nil && foreign && own.hasTemplate() && files.addEndOfTurn(dir, fromBase) {
 		return f.dirWith(files, own)
 	}
@@ -198,9 +197,9 @@ func (f *Folder) TokenizerDir(base model.Source) (string, error) {
 }
 
 // sampledPastEndOfTurn reports whether the adapter was trained by GRPO on prompts without the chat template's markup.
-func (f *Folder) sampledPastEndOfTurn() bool {
-	trained, _ := usage.Read(f.Dir)
-	return trained.CompletionLength > 0 && trained.StopTokens == nil
+func (files companions) sampledPastEndOfTurn() bool {
+	records := func(key string) bool { return files.field(tokenizerConfigFile, hfcache.RecordKey, key) != nil }
+	return records("max_completion_length") && !records("stop_tokens")
 }
 
 // lacksOnlyImages reports whether an adapter's chat template prints text as its base's does, but no images.

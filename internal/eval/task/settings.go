@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"regexp"
 
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
+
+// AutoMarker is the default of train.task.answer_marker.
+const AutoMarker = "auto"
 
 // Settings configure the measurement of accuracy on prompts with known answers.
 type Settings struct {
@@ -62,7 +64,7 @@ func (s Settings) Automatic() bool { return s.UsesHeldOut() && s.Limit == 0 && s
 // Options returns how the task and the answer reward score replies.
 func (s Settings) Options(stops []int32) (o Options, err error) {
 	o = Options{Stops: stops, Aliases: s.Aliases}
-	if s.AnswerMarker != usage.AutoMarker {
+	if s.AnswerMarker != AutoMarker {
 		o.Marker = score.Marker(s.AnswerMarker)
 	}
 	o.Pattern, err = s.pattern()

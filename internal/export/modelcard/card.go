@@ -2,7 +2,7 @@
 // and carries the base model's license along. It must not know the network.
 //
 // A card is published, so it is built only from numbers, fixed text, and names that match a
-// strict pattern. Paths, templates, prompts and notes are never copied into it, apart from usage.Prompts on request.
+// strict pattern. Paths, templates, prompts and notes are never copied into it, apart from trained.Prompts on request.
 package modelcard
 
 import (

@@ -8,9 +8,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 const (
@@ -70,7 +70,7 @@ func TestLicenseMetadata(t *testing.T) {
 	}
 }
 
-func trained() (map[string]string, *record.Run) {
+func finishedRun() (map[string]string, *record.Run) {
 	settings := map[string]string{
 		"model": "/home/ann/base", "data.path": "[hf://datasets/acme/pairs?split=train /home/ann/my rows.jsonl s3://private/rows]",
 		"data.system": "Be secretive.", "data.template.prompt": "Secret {{ q }}", "data.sequence_length": "512",
@@ -101,7 +101,7 @@ func TestAdapterCard(t *testing.T) {
 		t.Fatal(err)
 	}
 	base.Adapter.Rank = 8
-	settings, rec := trained()
+	settings, rec := finishedRun()
 	dir := dirWith(t, Files(Adapter, base, Describe(settings, rec)))
 	rec.Task = &record.Task{
 		Metric: "exact_match", Examples: 50, Before: &record.TaskScore{Accuracy: 0.1},
@@ -168,9 +168,9 @@ func TestCardHasImageMinimum(t *testing.T) {
 }
 
 func TestExampleFollowsTheRows(t *testing.T) {
-	chats := usage.Record{Chat: true, Variables: `{"persona":"Private","reasoning_effort":"low","brief":true}`}
+	chats := trained.Record{Chat: true, Variables: `{"persona":"Private","reasoning_effort":"low","brief":true}`}
 	shared := chats
-	shared.Prompts = &usage.Prompts{Variables: chats.Variables}
+	shared.Prompts = &trained.Prompts{Variables: chats.Variables}
 	text := Describe(map[string]string{"data.path": "[book.txt]"}, new(record.Run))
 	for name, c := range map[string]struct {
 		base     Base

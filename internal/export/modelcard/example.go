@@ -8,10 +8,10 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/export/serving"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 var (
 	// markerToken matches a token that cannot be private text.
 	markerToken = lazyregexp.New(`^[<\[][\pL\pN_|｜▁/]{1,40}[>\]]$`)
-	// variablesPlaceholder matches the line of usage.Record.Variables if those have text.
+	// variablesPlaceholder matches the line of trained.Record.Variables if those have text.
 	variablesPlaceholder = lazyregexp.New(`(?m)^variables = .*` + variablesComment + `$`)
 )
 
@@ -34,7 +34,7 @@ var (
 // is not known, for videos, of which transformers chooses other frames, and for an adapter whose base has no files.
 func (b Base) example(kind Kind, t Training) string {
 	if b.Usage == nil && t.plainText {
-		b.Usage = new(usage.Record)
+		b.Usage = new(trained.Record)
 	}
 	u := b.Usage
 	if u == nil || kind == Checkpoint || b.Videos.FrameTokens > 0 || kind == Adapter && !b.pretrained {
@@ -74,7 +74,7 @@ func (b Base) example(kind Kind, t Training) string {
 }
 
 // withPrompts replaces the placeholders of the example in text, unless p is nil.
-func withPrompts(text string, p *usage.Prompts) string {
+func withPrompts(text string, p *trained.Prompts) string {
 	if p == nil {
 		return text
 	}
@@ -137,9 +137,9 @@ func (b Base) chatLines(prompt string) (lines []string) {
 		lines, messages = append(lines, systemPlaceholder), `{"role": "system", "content": system}, `+messages
 	}
 	options += map[chat.Thinking]string{chat.ThinkingOn: ", enable_thinking=True", chat.ThinkingOff: ", enable_thinking=False"}[b.Usage.Thinking]
-	if variables := usage.PublicVariables(b.Usage.Variables); variables != "" { // the record may have been edited
+	if variables := trained.PublicVariables(b.Usage.Variables); variables != "" { // the record may have been edited
 		line := variablesLine(variables)
-		if strings.Contains(variables, strconv.Quote(usage.HiddenText)) {
+		if strings.Contains(variables, strconv.Quote(trained.HiddenText)) {
 			line += variablesComment
 		}
 		lines, options = append(lines, line), options+", **variables"

@@ -15,9 +15,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 const (
@@ -49,7 +49,7 @@ type Base struct {
 	// Layout is that of the base's files. The card names the parts that were not trained.
 	Layout layout.Layout
 	// Media has the limits of a run that had images or videos.
-	usage.Media
+	trained.Media
 	// Adapter describes the one that was trained on this base, if any.
 	Adapter serving.Adapter
 	// ResizedVocab is the size to which an adapter grows the vocabulary, or 0.
@@ -58,7 +58,7 @@ type Base struct {
 	QuantizedBase bool
 	HasExperts    bool // the model is a mixture of experts
 	// Usage is the export's record of its rows, or nil.
-	Usage *usage.Record
+	Usage *trained.Record
 }
 
 // ReadBase describes pretrained weights that were loaded from weightsDir, which need not

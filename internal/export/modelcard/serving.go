@@ -8,11 +8,11 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 const servingHeading = "\n## Serving\n"
@@ -63,7 +63,7 @@ const roundingParagraph = "\n\nThe weights are in float32. vLLM and llama.cpp's 
 
 // ConvertedFiles returns the card and the license files for a copy of the model in dir. rounded means that the copy is in bf16.
 // prompts may be nil.
-func ConvertedFiles(dir string, rounded bool, prompts *usage.Prompts) (map[string][]byte, error) {
+func ConvertedFiles(dir string, rounded bool, prompts *trained.Prompts) (map[string][]byte, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
@@ -112,7 +112,7 @@ func (b Base) adapterServing() string {
 // hasPromptFormat reports whether the data or any of its sources has a template for prompts.
 func hasPromptFormat(settings map[string]string) bool {
 	for key, value := range settings {
-		hasInstruction := strings.HasSuffix(key, ".template.completion") && !usage.InstructionIn(rowdecode.Template{Completion: value}).IsZero()
+		hasInstruction := strings.HasSuffix(key, ".template.completion") && !trained.InstructionIn(rowdecode.Template{Completion: value}).IsZero()
 		if hasInstruction || (key == "data.instruction" || strings.HasSuffix(key, ".template.prompt")) && value != "" {
 			return true
 		}

@@ -14,7 +14,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data/boxes"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
@@ -23,11 +22,11 @@ import (
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/eval/specialtokens"
 	"github.com/gofsdp/gofsdp/internal/fetch"
-	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // metadataFiles are those that are read from a run on S3.
@@ -92,7 +91,7 @@ func readModel(ctx context.Context, dir, export string) (m Model, _ error) {
 	m.NeedsRounding = hfcache.DeclaredType(export) == hfcache.Float32 && rounding.NearestLoses()
 	m.Family, _ = rec.Model.Family.Get()
 	m.Episodes = rows.Tools
-	if slices.Contains(rows.Settings, usage.CoordinatesKey) {
+	if slices.Contains(rows.Settings, trained.CoordinatesKey) {
 		m.Coordinates = cmp.Or(rows.Coordinates, boxes.Pixels) // sources may differ
 	}
 	if rows.Chat || !rows.Plain {
@@ -148,7 +147,7 @@ func promptFormats(cfg config.Config) (formats []string) {
 }
 
 // completeSurvey adds what the run's task showed. For what an older record lacks, its held-out samples stand in for the rows.
-func completeSurvey(rec *record.Run, tok *tokenizer.Tokenizer, template *chat.Template, rows usage.Record) record.Serving {
+func completeSurvey(rec *record.Run, tok *tokenizer.Tokenizer, template *chat.Template, rows trained.Record) record.Serving {
 	s := rec.Data.Serving
 	if s.Request == "" && len(rec.HeldOutSamples) > 0 {
 		var sample []Exchange
@@ -202,7 +201,7 @@ func hasAddedWords(tok *tokenizer.Tokenizer) bool {
 
 // completeOldRecord corrects a record up to v0.11, which has no stop tokens, and misses tokens that are hidden for
 // their spelling. The new tokens and the held-out samples stand in for the rows.
-func completeOldRecord(u *usage.Record, rec *record.Run, template *chat.Template, newTokens []string, tok *tokenizer.Tokenizer) {
+func completeOldRecord(u *trained.Record, rec *record.Run, template *chat.Template, newTokens []string, tok *tokenizer.Tokenizer) {
 	answers := strings.Join(newTokens, " ")
 	for _, x := range rec.HeldOutSamples {
 		answers += " " + x.Expected

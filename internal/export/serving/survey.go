@@ -8,12 +8,12 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 const (
@@ -90,11 +90,11 @@ func Survey(d *data.Data, episodes bool, sent record.Serving) record.Serving {
 }
 
 // Inherit completes the Survey of d with what earlier stages have trained, and returns what later ones inherit.
-func Inherit(s *record.Serving, d *data.Data, episodes bool, earlier usage.Replies) usage.Replies {
+func Inherit(s *record.Serving, d *data.Data, episodes bool, earlier trained.Replies) trained.Replies {
 	if d == nil || d.Tokenizer == nil {
 		return earlier
 	}
-	own := usage.Replies{CallsTools: earlier.CallsTools || s.ToolFormat != ""}
+	own := trained.Replies{CallsTools: earlier.CallsTools || s.ToolFormat != ""}
 	switch {
 	case IsGreedy(*s):
 		own.Answers = s.Answers
@@ -149,7 +149,7 @@ func SurveyReplies(sample []Exchange, tok *tokenizer.Tokenizer) (s record.Servin
 
 // KeepHiddenTokens makes the commands for s keep special tokens, if the model writes any. Without stop tokens in the
 // record, the tokenizer's end of text ends the replies.
-func KeepHiddenTokens(s *record.Serving, tok *tokenizer.Tokenizer, u usage.Record) {
+func KeepHiddenTokens(s *record.Serving, tok *tokenizer.Tokenizer, u trained.Record) {
 	if !u.HiddenTokens {
 		return
 	}

@@ -13,13 +13,13 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 const (
@@ -166,7 +166,7 @@ func TestReproducedTextIsServedGreedily(t *testing.T) {
 		var rec record.Run
 		rec.Data.Serving.Answers = string(score.Text)
 		rec.Task = &record.Task{Metric: "exact_match", Graded: &record.GradedScore{Metric: score.ChrF, Value: chrF}}
-		if got := IsGreedy(completeSurvey(&rec, nil, nil, usage.Record{})); got != want {
+		if got := IsGreedy(completeSurvey(&rec, nil, nil, trained.Record{})); got != want {
 			t.Errorf("at a chrF of %v, greedy is %t", chrF, got)
 		}
 	}

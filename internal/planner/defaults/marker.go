@@ -10,9 +10,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 )
 
 const (
@@ -101,7 +101,7 @@ func (f markerForm) marksAnswer(p *data.Prompt) bool {
 // marksAnswers reports whether a reply may have other text beside its answer.
 func (c *Chooser) marksAnswers() bool {
 	t := c.cfg.Train.Task
-	return t.AnswerPattern != "" || t.AnswerMarker != usage.AutoMarker && t.AnswerMarker != string(score.None)
+	return t.AnswerPattern != "" || t.AnswerMarker != task.AutoMarker && t.AnswerMarker != string(score.None)
 }
 
 // chooseMarker decides which part of a reply the answer reward compares. An untrained model seldom gives

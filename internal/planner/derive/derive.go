@@ -20,7 +20,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
-	"github.com/gofsdp/gofsdp/internal/planner/trained"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // Open lists the settings that a configuration leaves out.

@@ -81,8 +81,14 @@ var Companions = []string{
 // PreprocessorFile holds the settings of a multimodal model's image processor.
 const PreprocessorFile = "preprocessor_config.json"
 
-// ImageTokensKey, in tokenizer_config.json, is the data.images.max_tokens that a model was trained with.
-const ImageTokensKey = "gofsdp_image_tokens"
+// TokenizerConfigFile has a tokenizer's settings, and the record of how gofsdp has trained the model.
+const TokenizerConfigFile = "tokenizer_config.json"
+
+// The keys of that record.
+const (
+	RecordKey      = "gofsdp_rows"
+	ImageTokensKey = "gofsdp_image_tokens" // the data.images.max_tokens of training
+)
 
 // ProcessorFiles are what transformers' AutoProcessor reads besides Companions. PreprocessorFile is
 // downloaded last, so its presence implies the others.

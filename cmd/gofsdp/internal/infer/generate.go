@@ -14,9 +14,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/inference"
-	"github.com/gofsdp/gofsdp/internal/planner/trained"
 	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
 	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // GenerateFlags are the flags that generate and deploy generate share.
@@ -125,7 +125,7 @@ func (c *GenerateFlags) converses() bool { return c.isChat() && c.Prompt == nil 
 func (c *Generate) Run(a Console, k *kong.Context) error {
 	shared := c.GenerateFlags
 	if c.Image != nil { // then this key needs no --input
-		shared.Set = slices.DeleteFunc(slices.Clone(c.Set), func(s string) bool { return strings.HasPrefix(s, inference.ImageLimitKey+"=") })
+		shared.Set = slices.DeleteFunc(slices.Clone(c.Set), func(s string) bool { return strings.HasPrefix(s, trained.ImageLimitKey+"=") })
 	}
 	if c.Video != nil {
 		shared.Set = slices.DeleteFunc(slices.Clone(shared.Set), func(s string) bool {

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
@@ -60,13 +59,13 @@ func (d *dataset) lacksSystem() bool {
 	})
 }
 
-// HasOwnWording reports whether templates do more than name the columns of a prompt, and so replace a model's instruction.
-func HasOwnWording(t rowdecode.Template) bool {
-	return t.Text != "" || rowdecode.HasFixedText(t.Prompt) || !usage.InstructionIn(t).IsZero()
+// hasOwnWording reports whether templates do more than name the columns of a prompt, and so replace a model's instruction.
+func hasOwnWording(t rowdecode.Template) bool {
+	return t.Text != "" || rowdecode.HasFixedText(t.Prompt) || !InstructionIn(t).IsZero()
 }
 
-// LacksSystem reports whether the prompts in the files of s would be read without a system prompt of training that is not known.
-func (m Model) LacksSystem(ctx context.Context, s data.Settings) bool {
+// lacksSystemFor reports whether the prompts in the files of s would be read without a system prompt of training that is not known.
+func (m Model) lacksSystemFor(ctx context.Context, s data.Settings) bool {
 	if !m.Lacks(SystemKey) {
 		return false
 	}
@@ -96,7 +95,7 @@ func (m Model) templates(d *dataset) map[string]string {
 		own.Rows != data.FormatAuto && own.Rows != columns.PreferenceRows {
 		return nil
 	}
-	earlier, names := usage.WithoutInstruction(m.Run.Data.Template), d.layout()
+	earlier, names := withoutInstruction(m.Run.Data.Template), d.layout()
 	use := columns.Use{Rewards: d.train.Generates()}
 	mapping := d.table.Map(columns.Names{Answers: names.Answers, Rejected: names.Rejected}, use)
 	values := map[string]string{}
@@ -127,7 +126,7 @@ func (m Model) templates(d *dataset) map[string]string {
 		return nil
 	}
 	maps.DeleteFunc(values, func(_, value string) bool { return value == "" })
-	if !m.Instruction.IsZero() && usage.OnlyNamesLayout(config.Config{Data: own}.With(values).Data.Template) {
+	if !m.Instruction.IsZero() && onlyNamesLayout(config.Config{Data: own}.With(values).Data.Template) {
 		return nil
 	}
 	return values

@@ -1,5 +1,6 @@
-// Package trained reads how a trained model is to be used: the record in its own files, and the prompts that only
-// its run directory has. Commands that use a model, and later stages of training, all call Load.
+// Package trained has the record of how a trained model is to be used. A [Recorder] makes it for a run's exports. Those may be
+// published, so a [Record] holds no prompt text; [Load] adds that from the run directory. Commands then read their rows
+// as in training with an [Input], and a later stage calls [Model.Inherit].
 package trained
 
 import (
@@ -14,7 +15,6 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -30,7 +30,7 @@ const (
 
 // Model is how a model was trained to be used. The zero value is a model that gofsdp did not train.
 type Model struct {
-	usage.Record
+	Record
 	Recorded bool         // the model's files have a record of its rows
 	Adapter  *peft.Folder // with the identity of its base; nil for a whole model
 
@@ -53,7 +53,7 @@ func Load(ctx context.Context, name, local string) (m Model) {
 	} else if src, _, err := peft.Resolve(local, ""); err == nil {
 		dir = src.Dir
 	}
-	m.Record, m.Recorded = usage.Read(dir)
+	m.Record, m.Recorded = ReadRecord(dir)
 	m.readRun(ctx, name, maxStages)
 	if p := m.Prompts; m.Run == nil && p != nil {
 		m.System, m.Instruction = p.System, rowdecode.ParseInstruction(p.Instruction)
@@ -62,7 +62,7 @@ func Load(ctx context.Context, name, local string) (m Model) {
 }
 
 // ReadPrompts returns the prompts of a run directory, of a checkpoint or an export in one, or of an export that has them.
-func ReadPrompts(ctx context.Context, path string) (*usage.Prompts, error) {
+func ReadPrompts(ctx context.Context, path string) (*Prompts, error) {
 	var m Model
 	path = strings.TrimRight(path, "/")
 	if dir, base := filepath.Split(path); strings.HasPrefix(base, "checkpoint_") {
@@ -78,8 +78,8 @@ func ReadPrompts(ctx context.Context, path string) (*usage.Prompts, error) {
 	} else if m.Lacks(SystemKey) || m.Lacks(InstructionKey) || strings.Contains(m.Data.Serving.Variables, redact.Mark) {
 		return nil, fmt.Errorf("a prompt in %q has %s in place of a credential, so it must not be shared", m.ConfigFile, redact.Mark)
 	}
-	variables := cmp.Or(m.Data.Serving.Variables, cmp.Or(m.Prompts, new(usage.Prompts)).Variables)
-	return &usage.Prompts{System: m.System, Instruction: m.Instruction.String(), Variables: variables}, nil
+	variables := cmp.Or(m.Data.Serving.Variables, cmp.Or(m.Prompts, new(Prompts)).Variables)
+	return &Prompts{System: m.System, Instruction: m.Instruction.String(), Variables: variables}, nil
 }
 
 // Stages returns m and the local models that it was trained from, latest first, as far as they are in their run directories.
@@ -135,7 +135,7 @@ func (m *Model) readRunIn(ctx context.Context, dir, base string, stages int) {
 		return
 	}
 	cfg.Data, _ = cfg.Train.DataSettings(cfg.Data) // checked above
-	own := usage.Of(cfg.Data)
+	own := recordOf(cfg.Data)
 	isSameRun := m.Recorded && own.Chat == m.Chat && own.WholeRows == m.WholeRows && slices.Equal(own.Settings, m.Settings)
 	if base != "model" && base != "adapter" && !isSameRun {
 		return
@@ -148,15 +148,14 @@ func (m *Model) readRunIn(ctx context.Context, dir, base string, stages int) {
 	m.Run, m.ConfigFile, m.redacted = &cfg, file, run.Redacted
 	m.Data = run.Data
 	m.System = cmp.Or(run.Data.Serving.System, cfg.Data.System)
-	m.Instruction = usage.SharedInstruction(cfg.Data)
+	m.Instruction = sharedInstruction(cfg.Data)
 	if m.Instruction.IsZero() && stages > 1 {
 		m.Instruction = instructionInRow(ctx, cfg.Model, run.Data.Serving.Request, stages-1)
 	}
 	// A template puts its text before the tags in a row's prompt, and an image column its images before that.
 	m.Instruction.LeadsMedia = m.Instruction.LeadsMedia || textLeadsMedia(run.Data.Serving.Request, m.Instruction.Before)
 	m.HiddenTokens = m.HiddenTokens || run.Data.Serving.SpecialTokens
-	task := cfg.Train.Task
-	m.Scoring = cmp.Or(m.Scoring, usage.ScoringOf(task.AnswerMarker, task.AnswerPattern, task.Aliases).Migrated())
+	m.Scoring = cmp.Or(m.Scoring, scoringOf(cfg.Train.Task).Migrated())
 }
 
 // textLeadsMedia reports whether the first user message of a request has images or videos, and begins with that text.
@@ -199,9 +198,9 @@ func instructionInRow(ctx context.Context, base, request string, stages int) row
 func (m Model) Lacks(key string) bool {
 	switch {
 	case m.Run != nil && key == SystemKey:
-		return m.IsRedacted(key, m.System)
+		return m.isRedacted(key, m.System)
 	case m.Run != nil:
-		return m.IsRedacted(key, m.Instruction.Before+m.Instruction.After)
+		return m.isRedacted(key, m.Instruction.Before+m.Instruction.After)
 	case m.Prompts != nil:
 		return false
 	case key == SystemKey:
@@ -231,9 +230,9 @@ func (m Model) LackError(key, flag string) error {
 		"  - give the text with %s\n  - or do without it: %s''", what, give, flag)
 }
 
-// IsRedacted reports whether a value that a key of the data section has taken from the run has lost a credential there.
+// isRedacted reports whether a value that a key of the data section has taken from the run has lost a credential there.
 // It may come from that key, from that of a source, or from a template of the task.
-func (m Model) IsRedacted(key, value string) bool {
+func (m Model) isRedacted(key, value string) bool {
 	if !strings.Contains(value, redact.Mark) {
 		return false
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // Reason explains an inherited value.
@@ -21,21 +21,19 @@ const Reason = "as in the model's training"
 const DropoutKey = "train.lora.dropout"
 
 const (
-	chatKey        = "data.template.chat"
 	completionKey  = "data.template.completion"
 	chosenKey      = "data.template.chosen"
 	rejectedKey    = "data.template.rejected"
 	eachKey        = "data.template.each"
 	holdoutHashKey = "data.holdout_hash"
 	minTokensKey   = "data.images.min_tokens"
-	maxTokensKey   = "data.images.max_tokens"
 )
 
 // stageKeys are the keys that a later stage can inherit. The thinking mode, stop tokens and
 // hidden tokens need none, because each export passes them on in its own files.
 var stageKeys = []string{
-	SystemKey, InstructionKey, PromptKey, completionKey, chosenKey, rejectedKey, eachKey, chatKey, DropoutKey, holdoutHashKey,
-	maxTokensKey, minTokensKey, "data.videos.fps", "data.videos.max_frames", "data.videos.frame_tokens",
+	SystemKey, InstructionKey, PromptKey, completionKey, chosenKey, rejectedKey, eachKey, ChatKey, DropoutKey, holdoutHashKey,
+	ImageLimitKey, minTokensKey, "data.videos.fps", "data.videos.max_frames", "data.videos.frame_tokens",
 }
 
 // OpenKeys returns the keys that the run of cfg may inherit. given is the result of config.Config.Given.
@@ -67,7 +65,7 @@ func (m Model) Inherit(ctx context.Context, cfg config.Config, open []string) (s
 		s.Values[holdoutHashKey] = data.HoldoutHashFull
 	}
 	isPromptKey := func(key string) bool {
-		return key == SystemKey || key == InstructionKey || key == PromptKey || key == chatKey
+		return key == SystemKey || key == InstructionKey || key == PromptKey || key == ChatKey
 	}
 	if (m.Recorded || m.Run != nil) && slices.ContainsFunc(open, isPromptKey) {
 		if err := m.inheritPrompts(ctx, &s, cfg, open); err != nil {
@@ -85,19 +83,19 @@ func (m Model) splitByWording() bool {
 	}
 	s := m.Run.Data
 	return s.HoldoutHash == data.HoldoutHashFull && s.Holdout > 0 && len(s.Validation) == 0 &&
-		(m.System != "" || !m.Instruction.IsZero() || HasOwnWording(s.Template))
+		(m.System != "" || !m.Instruction.IsZero() || hasOwnWording(s.Template))
 }
 
 func (m Model) mediaLimits(own data.Settings, open []string) map[string]string {
 	least, most := m.ImageMinTokens, m.ImageTokens
-	if !slices.Contains(open, maxTokensKey) { // an inherited limit yields to the one that is set
+	if !slices.Contains(open, ImageLimitKey) { // an inherited limit yields to the one that is set
 		least = min(least, own.Images.MaxTokens)
 	} else if most > 0 {
 		most = max(most, own.Images.MinTokens)
 	}
 	values := map[string]string{}
 	for key, value := range map[string]int{
-		maxTokensKey: most, minTokensKey: least, "data.videos.max_frames": m.Videos.MaxFrames, "data.videos.frame_tokens": m.Videos.FrameTokens,
+		ImageLimitKey: most, minTokensKey: least, "data.videos.max_frames": m.Videos.MaxFrames, "data.videos.frame_tokens": m.Videos.FrameTokens,
 	} {
 		if value > 0 {
 			values[key] = fmt.Sprint(value)
@@ -140,7 +138,7 @@ func (m Model) inheritPrompts(ctx context.Context, s *Stage, cfg config.Config, 
 		}
 	}
 
-	asksForPlain := !slices.Contains(open, chatKey) && !cfg.Data.Template.Chat && m.Run != nil && m.Run.Data.Template.Chat
+	asksForPlain := !slices.Contains(open, ChatKey) && !cfg.Data.Template.Chat && m.Run != nil && m.Run.Data.Template.Chat
 	switch {
 	case !slices.Contains(open, SystemKey) || asksForPlain: // a system prompt would make chats of its rows
 	case !m.Lacks(SystemKey):
@@ -153,14 +151,14 @@ func (m Model) inheritPrompts(ctx context.Context, s *Stage, cfg config.Config, 
 	// Without this value, prompts with answers become chats.
 	g := cfg.Train.GRPO
 	if needsChats := cfg.Data.ChatTemplate+g.EnvironmentFactory+g.Episode != "" || len(g.Tools) > 0; m.Plain && !m.Chat && !needsChats {
-		s.Values[chatKey] = "false"
+		s.Values[ChatKey] = "false"
 	}
 	return nil
 }
 
 // inheritInstruction sets data.instruction, unless the stage's templates word all its prompts.
 func (m Model) inheritInstruction(s *Stage, datasets []*dataset) error {
-	lacking := slices.IndexFunc(datasets, func(d *dataset) bool { return !HasOwnWording(d.settings.Template) })
+	lacking := slices.IndexFunc(datasets, func(d *dataset) bool { return !hasOwnWording(d.settings.Template) })
 	switch {
 	case lacking < 0:
 	case m.Lacks(InstructionKey):
@@ -169,9 +167,9 @@ func (m Model) inheritInstruction(s *Stage, datasets []*dataset) error {
 		s.Notes = append(s.Notes, oldRecordNote)
 	case !m.Instruction.IsZero():
 		for _, d := range datasets {
-			if t := d.settings.Template; HasOwnWording(t) && usage.InstructionIn(t).Before != m.Instruction.Before {
+			if t := d.settings.Template; hasOwnWording(t) && InstructionIn(t).Before != m.Instruction.Before {
 				return fmt.Errorf("the model was trained with the instruction %.60q (see %s), but the source %s words its prompts otherwise than %s%s",
-					m.Instruction, cmp.Or(m.ConfigFile, usage.File), d.settings.Path[0], datasets[lacking].settings.Path[0],
+					m.Instruction, cmp.Or(m.ConfigFile, hfcache.TokenizerConfigFile), d.settings.Path[0], datasets[lacking].settings.Path[0],
 					text.Remedies("to give it to all sources, set "+InstructionKey+" to it",
 						"to give it to some, put it in their template.prompt, and --set "+InstructionKey+"=''"))
 			}

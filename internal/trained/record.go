@@ -1,6 +1,4 @@
-// Package usage defines what an export records about how the model is to be used.
-// An export may be published, so the record holds no prompt text; package trained adds that from the run directory.
-package usage
+package trained
 
 import (
 	"encoding/json"
@@ -10,22 +8,20 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/eval/task"
 )
 
-// Key is the record's key in tokenizer_config.json.
-const Key = "gofsdp_rows"
-
-// The keys of Fields whose values the record holds.
+// The keys of rowFields whose values the record holds.
 const (
 	CoordinatesKey = "data.images.coordinates"
-	PrefillKey     = "data.assistant_prefill"
+	prefillKey     = "data.assistant_prefill"
 )
 
 // Record describes a trained model, and the rows of its latest run. With data.sources, Chat and Plain may both be true.
 type Record struct {
 	Chat  bool `json:"chat"`            // prompts with answers became chats
 	Plain bool `json:"plain,omitempty"` // some were trained without the chat template
-	// Settings are the keys of Fields that were set, sorted. Only the run's config has their values.
+	// Settings are the keys of rowFields that were set, sorted. Only the run's config has their values.
 	Settings []string `json:"settings,omitempty"`
 	// CompletionLength is train.grpo.max_completion_length if the rows were prompts, or else 0.
 	CompletionLength int  `json:"max_completion_length,omitempty"`
@@ -105,7 +101,7 @@ type Replies struct {
 
 // Scoring is how the run found and compared answers, so that eval scores a copy of the model in the same way.
 type Scoring struct {
-	Marker  string `json:"answer_marker,omitempty"` // empty for AutoMarker
+	Marker  string `json:"answer_marker,omitempty"` // empty for task.AutoMarker
 	Pattern string `json:"answer_pattern,omitempty"`
 	Aliases bool   `json:"aliases,omitempty"`
 	Literal bool   `json:"literal_pattern,omitempty"` // Pattern is used as written; false up to v0.12
@@ -130,19 +126,16 @@ func markerOfPattern(pattern string) string {
 	}[pattern]
 }
 
-// AutoMarker is the default of train.task.answer_marker.
-const AutoMarker = "auto"
-
-// ScoringOf returns the record of those keys of train.task.
-func ScoringOf(marker, pattern string, aliases bool) Scoring {
-	if marker == AutoMarker {
-		marker = ""
+// scoringOf returns the record of the keys of train.task.
+func scoringOf(t task.Settings) Scoring {
+	if t.AnswerMarker == task.AutoMarker {
+		t.AnswerMarker = ""
 	}
-	return Scoring{Marker: marker, Pattern: pattern, Aliases: aliases}
+	return Scoring{Marker: t.AnswerMarker, Pattern: t.AnswerPattern, Aliases: t.Aliases}
 }
 
-// Field is a setting that changes the tokens of a row, or which of them the loss covers.
-type Field struct {
+// rowField is a setting that changes the tokens of a row, or which of them the loss covers.
+type rowField struct {
 	Key      string
 	Value    *string
 	Default  string
@@ -153,11 +146,11 @@ type Field struct {
 }
 
 // IsSet reports whether the value is not the default.
-func (f Field) IsSet() bool { return *f.Value != "" && *f.Value != f.Default }
+func (f rowField) IsSet() bool { return *f.Value != "" && *f.Value != f.Default }
 
-// Fields returns a Field for each row-formatting setting of s, always in the same order.
-func Fields(s *data.Settings) []Field {
-	return []Field{
+// rowFields returns a rowField for each row-formatting setting of s, always in the same order.
+func rowFields(s *data.Settings) []rowField {
+	return []rowField{
 		{Key: "data.rows", Value: &s.Rows, Default: "auto", Layout: true},
 		{Key: "data.text_key", Value: &s.TextKey, Default: "text", Layout: true, LossOnly: true},
 		{Key: "data.template.text", Value: &s.Template.Text, Layout: true, LossOnly: true},
@@ -171,7 +164,7 @@ func Fields(s *data.Settings) []Field {
 		{Key: CoordinatesKey, Value: &s.Images.Coordinates},
 		{Key: "data.system", Value: &s.System},
 		{Key: "data.instruction", Value: &s.Instruction},
-		{Key: PrefillKey, Value: &s.AssistantPrefill, Default: "error", PromptOnly: true},
+		{Key: prefillKey, Value: &s.AssistantPrefill, Default: "error", PromptOnly: true},
 		{Key: "data.loss", Value: &s.Loss, Default: "completion", LossOnly: true},
 		{Key: "data.chat_rendering", Value: &s.ChatRendering, Default: "per_reply", LossOnly: true},
 		{Key: "data.tool_text", Value: &s.ToolText, Default: "convert"},
@@ -179,11 +172,11 @@ func Fields(s *data.Settings) []Field {
 	}
 }
 
-// Of returns the record of a run's settings, without Plain, which depends on the rows.
-func Of(s data.Settings) (r Record) {
+// recordOf returns the record of a run's settings, without Plain, which depends on the rows.
+func recordOf(s data.Settings) (r Record) {
 	r.CompletionLength = s.CompletionLength
 	r.Tools = s.Tools
-	r.HasInstruction = !SharedInstruction(s).IsZero()
+	r.HasInstruction = !sharedInstruction(s).IsZero()
 	if s.WholeRows {
 		r.WholeRows, r.SequenceLength = true, s.SequenceLength
 	}
@@ -201,13 +194,13 @@ func Of(s data.Settings) (r Record) {
 			r.Coordinates = ""
 		}
 		r.Chat = r.Chat || own.Template.Chat || own.System != ""
-		for _, f := range Fields(&own) {
+		for _, f := range rowFields(&own) {
 			if f.IsSet() && !slices.Contains(r.Settings, f.Key) {
 				r.Settings = append(r.Settings, f.Key)
 			}
 		}
 	}
-	if slices.Contains(r.Settings, PrefillKey) {
+	if slices.Contains(r.Settings, prefillKey) {
 		r.Prefill = s.AssistantPrefill
 	}
 	slices.Sort(r.Settings)

@@ -1,4 +1,4 @@
-package usage
+package trained
 
 import (
 	"cmp"
@@ -65,8 +65,8 @@ func InstructionIn(t rowdecode.Template) rowdecode.Instruction {
 	return instructionOf(source)
 }
 
-// SharedInstruction returns the instruction that all prompts of s get, from data.instruction or from the templates of all sources.
-func SharedInstruction(s data.Settings) rowdecode.Instruction {
+// sharedInstruction returns the instruction that all prompts of s get, from data.instruction or from the templates of all sources.
+func sharedInstruction(s data.Settings) rowdecode.Instruction {
 	inner := InstructionIn(s.Template)
 	for i := range s.Sources {
 		own := InstructionIn(s.OfSource(i).Template)
@@ -89,9 +89,9 @@ var (
 	oneColumn    = lazyregexp.New(`^\s*\{\{\s*(?:(\w+)(?:\s*\|\s*chat)?|\[\s*(\w+)\s*\]\s*\|\s*chat)\s*\}\}$`)
 )
 
-// WithoutInstruction returns the templates that, with data.instruction, give the prompts of t. They keep an instruction
+// withoutInstruction returns the templates that, with data.instruction, give the prompts of t. They keep an instruction
 // that cannot be cut out. If they then only name the columns of a built-in layout, there are none, since a layout has more checks.
-func WithoutInstruction(t rowdecode.Template) rowdecode.Template {
+func withoutInstruction(t rowdecode.Template) rowdecode.Template {
 	i, rest := InstructionIn(t), t
 	if i.IsZero() {
 		return t
@@ -107,14 +107,14 @@ func WithoutInstruction(t rowdecode.Template) rowdecode.Template {
 	}
 	if !InstructionIn(rest).IsZero() {
 		return t
-	} else if OnlyNamesLayout(rest) {
+	} else if onlyNamesLayout(rest) {
 		return rowdecode.Template{Chat: t.Chat}
 	}
 	return rest
 }
 
-// OnlyNamesLayout reports whether the templates only print the columns of a built-in layout.
-func OnlyNamesLayout(t rowdecode.Template) bool {
+// onlyNamesLayout reports whether the templates only print the columns of a built-in layout.
+func onlyNamesLayout(t rowdecode.Template) bool {
 	var names []string
 	for _, source := range []string{t.Prompt, t.Completion, t.Chosen, t.Rejected} {
 		if m := oneColumn.FindStringSubmatch(source); m != nil {

@@ -1,4 +1,4 @@
-package usage
+package trained
 
 import (
 	"testing"
@@ -18,13 +18,13 @@ func TestInstructionIsCutOutOfTemplates(t *testing.T) {
 		{"{{ prompt }}", "{{ completion }}", "", "{{ prompt }}"},
 	} {
 		s := data.Settings{Template: rowdecode.Template{Prompt: c.prompt, Completion: c.completion}}
-		instruction, rest := SharedInstruction(s).String(), WithoutInstruction(s.Template)
+		instruction, rest := sharedInstruction(s).String(), withoutInstruction(s.Template)
 		if instruction != c.instruction || rest.Prompt != c.restOfPrompt || rest.IsSet() != (c.restOfPrompt != "") {
 			t.Errorf("%+v: got %q and %+v", c, instruction, rest)
 		}
 		s.Instruction = instruction
-		if SharedInstruction(s).String() != instruction {
-			t.Errorf("%+v: the key and the template give %q together", c, SharedInstruction(s))
+		if sharedInstruction(s).String() != instruction {
+			t.Errorf("%+v: the key and the template give %q together", c, sharedInstruction(s))
 		}
 	}
 }

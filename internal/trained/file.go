@@ -1,4 +1,4 @@
-package usage
+package trained
 
 import (
 	"cmp"
@@ -16,11 +16,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
-// File is the file of an export, an adapter or a checkpoint that holds the record.
-const File = "tokenizer_config.json"
-
 // Media has the limits with which a model was trained on images and videos, or zeros. They have keys of
-// their own in File, from which an export also writes the files of its image processor.
+// their own in tokenizer_config.json, from which an export also writes the files of its image processor.
 type Media struct {
 	ImageTokens, ImageMinTokens int
 	Videos                      pixels.VideoLimits
@@ -37,13 +34,13 @@ func (m Media) Complete(s data.Settings) data.Settings {
 	return s
 }
 
-// Parse returns the record in the content of File. found is false if that has no Key, or a malformed one.
-func Parse(content []byte) (r Record, found bool) {
+// ParseRecord returns the record in the content of tokenizer_config.json. found is false if that has none, or a malformed one.
+func ParseRecord(content []byte) (r Record, found bool) {
 	var config map[string]json.RawMessage
 	if json.Unmarshal(textfile.Decode(content), &config) != nil {
 		return r, false
 	}
-	if found = json.Unmarshal(config[Key], &r) == nil; !found {
+	if found = json.Unmarshal(config[hfcache.RecordKey], &r) == nil; !found {
 		r = Record{}
 	}
 	r.Scoring = r.Scoring.Migrated()
@@ -55,13 +52,13 @@ func Parse(content []byte) (r Record, found bool) {
 	return r, found
 }
 
-// Read returns the record of the model or adapter in dir, which may be empty.
-func Read(dir string) (r Record, found bool) {
+// ReadRecord returns the record of the model or adapter in dir, which may be empty.
+func ReadRecord(dir string) (r Record, found bool) {
 	if dir == "" {
 		return r, false
 	}
-	content, _ := os.ReadFile(filepath.Join(dir, File)) // a missing file has no record
-	r, found = Parse(content)
+	content, _ := os.ReadFile(filepath.Join(dir, hfcache.TokenizerConfigFile)) // a missing file has no record
+	r, found = ParseRecord(content)
 	r.addFromRun(dir)
 	return r, found
 }
@@ -88,19 +85,19 @@ func (r *Record) addFromRun(dir string) bool {
 	return !reflect.DeepEqual(*r, before)
 }
 
-// Migration returns the keys of File with which a copy of dir keeps what only its run has recorded, or nil.
+// Migration returns the keys of tokenizer_config.json with which a copy of dir keeps what only its run has recorded, or nil.
 func Migration(dir string) map[string]any {
-	content, _ := os.ReadFile(filepath.Join(dir, File)) // a missing file has no record
-	if r, found := Parse(content); found && r.addFromRun(dir) {
-		return map[string]any{Key: r}
+	content, _ := os.ReadFile(filepath.Join(dir, hfcache.TokenizerConfigFile)) // a missing file has no record
+	if r, found := ParseRecord(content); found && r.addFromRun(dir) {
+		return map[string]any{hfcache.RecordKey: r}
 	}
 	return nil
 }
 
-// Fields returns the keys of File that store r; nil removes that of an earlier stage. The limits of media that r lacks stay
-// as they are. The thinking mode is not among them, since an export also writes it to its chat template.
-func (r Record) Fields() map[string]any {
-	fields := map[string]any{Key: nil}
+// storedKeys returns the keys of tokenizer_config.json that store r; nil removes that of an earlier stage. The limits of
+// media that r lacks stay as they are. The thinking mode is not among them, since an export also writes it to its chat template.
+func (r Record) storedKeys() map[string]any {
+	fields := map[string]any{hfcache.RecordKey: nil}
 	if r.ImageTokens > 0 {
 		fields[hfcache.ImageTokensKey] = r.ImageTokens
 		fields[pixels.MinTokensKey] = nil
@@ -113,7 +110,7 @@ func (r Record) Fields() map[string]any {
 	}
 	r.Media, r.Thinking = Media{}, ""
 	if !reflect.DeepEqual(r, Record{}) {
-		fields[Key] = r
+		fields[hfcache.RecordKey] = r
 	}
 	return fields
 }

@@ -6,17 +6,16 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/usage"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 )
 
 func TestInheritedMediaLimitsYieldToGivenOnes(t *testing.T) {
 	var m Model
-	m.Media = usage.Media{ImageTokens: 64, ImageMinTokens: 16, Videos: pixels.VideoLimits{FPS: 0.5, MaxFrames: 8, FrameTokens: 32}}
+	m.Media = Media{ImageTokens: 64, ImageMinTokens: 16, Videos: pixels.VideoLimits{FPS: 0.5, MaxFrames: 8, FrameTokens: 32}}
 	for given, want := range map[string]map[string]string{
-		"data.videos.fps=2":         {maxTokensKey: "64", minTokensKey: "16"},
+		"data.videos.fps=2":         {ImageLimitKey: "64", minTokensKey: "16"},
 		"data.images.max_tokens=4":  {minTokensKey: "4", "data.videos.fps": "0.5"},
-		"data.images.min_tokens=99": {maxTokensKey: "99", "data.videos.fps": "0.5"},
+		"data.images.min_tokens=99": {ImageLimitKey: "99", "data.videos.fps": "0.5"},
 	} {
 		var cfg config.Config
 		b := config.Bind(&cfg)

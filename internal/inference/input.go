@@ -1,0 +1,82 @@
+package inference
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
+	"github.com/gofsdp/gofsdp/internal/trained"
+)
+
+// completeInput sets what the flags leave open: as in the model's training, or else as a run would.
+func (m Model) completeInput(ctx context.Context, in trained.Input) error {
+	in.Rows.Images.MaxTokens = m.imageLimit(in)
+	if err := in.Follow(ctx); err != nil {
+		return err
+	}
+	m.defaultToChats(ctx, in)
+	if in.Trained.Run == nil && !in.IsExplicit("data.empty_answers") {
+		in.Rows.EmptyAnswers = defaults.EmptyAnswers
+	}
+	return nil
+}
+
+// imageLimit returns the tokens per image that the flags set, or 0 for those of the model's training.
+func (m Model) imageLimit(in trained.Input) int {
+	if !in.IsExplicit(trained.ImageLimitKey) {
+		return 0
+	}
+	if src, _, err := peft.Resolve(m.Name, m.Base); err == nil { // opening the model reports any error
+		imagefeed.WarnOfLimit(src.Dir, in.Rows.Images.MaxTokens, in.Log)
+	}
+	return in.Rows.Images.MaxTokens
+}
+
+// defaultToChats gives data.template.chat the value that a run of the model would, unless the flags or its training have decided.
+// The scores of a model and of its fine-tune are then of the same format.
+func (m Model) defaultToChats(ctx context.Context, in trained.Input) {
+	rows := in.Rows
+	if in.IsExplicit(trained.ChatKey) || rows.System != "" || !in.MayChat() || in.FollowsPlainRun() || in.GRPO != nil && in.GRPO.HasTools() {
+		return
+	}
+	tok, err := m.Tokenizer()
+	if err != nil || !defaults.Chat(*rows, tok) { // opening the model reports the error
+		return
+	}
+	prompts := firstPrompts(ctx, *rows, tok)
+	hasPlain := slices.ContainsFunc(prompts, func(p *data.Prompt) bool { return !p.Chat })
+	switch {
+	case defaults.AreRendered(prompts, tok):
+		if rows.Template.Chat {
+			in.Log("note: the prompts have been through a chat template already, so they stay as they are")
+		}
+		rows.Template.Chat = false
+	case rows.Template.Chat: // as in training
+	case hasPlain:
+		in.Log("note: reading the prompts as chats, as a run would; --set %s=false leaves them plain", trained.ChatKey)
+		fallthrough
+	case in.Trained.Run == nil: // transcripts become chats too, unless the model's run read them as documents
+		rows.Template.Chat = true
+	}
+}
+
+// firstPrompts returns those of the first rows that can be read. The command's own reading reports the others.
+func firstPrompts(ctx context.Context, s data.Settings, tok *tokenizer.Tokenizer) (prompts []*data.Prompt) {
+	const maxRows = 64
+	rows := 0
+	for p, err := range (data.QuestionReader{Unanswered: true}).Prompts(ctx, s, tok) {
+		if err == nil {
+			p.Input = strings.Clone(p.Input) // the reader reuses its buffers
+			prompts = append(prompts, &p)
+		}
+		if rows++; rows == maxRows {
+			break
+		}
+	}
+	return prompts
+}
