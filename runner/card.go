@@ -5,16 +5,13 @@ import (
 	"errors"
 	"path/filepath"
 
+	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
-	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
-	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/train"
-	"github.com/gofsdp/gofsdp/internal/train/roles"
-	"github.com/gofsdp/gofsdp/model"
 )
 
 // readBase reads the base's license on rank 0, before training: the files may be gone by
@@ -32,19 +29,7 @@ func (r *rank) readBase(ctx context.Context, run *train.Run) (base modelcard.Bas
 	if err = errors.Join(fetchErr, err); err != nil && ctx.Err() == nil {
 		r.logf("warning: the export may lack the base model's license: %s", oneLine(err))
 	}
-	base.Layout = train.NewExporter(run).Layout
-	if stored, err := model.Resolve(run.Model.Dir); err == nil && run.Plan.Adapter != nil && run.Model.Config.Vocab > stored.Config.Vocab {
-		base.ResizedVocab = run.Model.Config.Vocab
-	}
 	return base
-}
-
-// checkpointNotices returns the files that carry the base's license through a checkpoint.
-func (r *preparedRank) checkpointNotices() map[string][]byte {
-	if !r.base.Pretrained() {
-		return nil
-	}
-	return modelcard.Files(modelcard.Checkpoint, r.base, modelcard.Training{})
 }
 
 // describeTraining describes the weights that are about to be exported.
@@ -64,21 +49,11 @@ func (r *preparedRank) describeTraining(sum train.Summary, finished bool) modelc
 func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t modelcard.Training) error {
 	exporter := r.modelRecord.Exporter()
 	if r.start.Rank == 0 {
-		r.base.Media = r.modelRecord.Record().Media
-		hasRecord := exporter.TokenizerConfig[hfcache.RecordKey] != nil
-		if hasRecord { // so checkpoint export, which reads that record, writes the same card
-			r.base.Usage = new(r.modelRecord.Record())
-			r.base.Usage.Thinking = chat.Thinking(r.rec.Data.EnableThinking)
-		}
-		if spec := r.run.Plan.Adapter; spec != nil {
-			x := peft.Export{Spec: spec, Saved: roles.Trained(&r.run.Plan.Options)}
-			x.Model.Config = r.run.Model.Config
-			r.base.QuantizedBase = spec.NF4
-			r.base.HasExperts = r.run.Model.Config.Experts.Count > 0
-			r.base.Adapter = serving.DescribeAdapter(x.ConfigFiles()[hfcache.AdapterConfigFile])
-		}
-		r.base.NeedsRounding = r.run.Work.Train.Export != "bf16" && exporter.Rounding.NearestLoses()
-		exporter.Extra = modelcard.Files(kind, r.base, t)
+		files, _ := exporter.Companions() // the export reports an error
+		exporter.Extra = modelcard.Files(modelcard.Export{
+			Kind: kind, Model: hf.Export{Config: r.run.Model.Config, Layout: exporter.Layout, Type: exporter.Type},
+			Rounding: exporter.Rounding, ReadFile: func(name string) []byte { return files[name] },
+		}, r.base, t)
 	}
 	if kind == modelcard.Adapter {
 		return r.storage.export(dir, exporter.WriteAdapter)

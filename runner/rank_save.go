@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/export/modelcard"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -302,7 +303,7 @@ func (s *saver) write(sum train.Summary, saved savedState, read stateReader, sta
 	if err == nil && s.start.Rank == 0 {
 		var files map[string][]byte
 		if files, err = exporter.Companions(); err == nil {
-			maps.Copy(files, s.checkpointNotices())
+			maps.Copy(files, modelcard.CheckpointFiles(s.base, exporter.Layout))
 		}
 		for name, content := range files {
 			err = cmp.Or(err, writeFile(name, func(w io.Writer) (checkpoint.File, error) { return checkpoint.WriteFile(w, name, content) }))

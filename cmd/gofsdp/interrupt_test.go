@@ -159,6 +159,20 @@ func TestASignalEndsTrainingAfterTheStepWithEverythingWritten(t *testing.T) {
 	}
 }
 
+// The checkpoint has the loss of a periodic evaluation, which the run's card leaves out.
+func TestStoppedRunAndCheckpointExportWriteSameCard(t *testing.T) {
+	t.Parallel()
+	s := begin(t, nil, "train", "run.yaml", "--set=train.eval_every=1", "--set=train.eval_packs=1")
+	s.until("step ")
+	s.signal(syscall.SIGINT)
+	s.end()
+	compare := exec.Command("sh", "-c", "gofsdp checkpoint export runs/mine again && diff runs/mine/model/README.md again/README.md")
+	compare.Dir, compare.Env = s.run.Dir, s.run.Env
+	if out, err := compare.CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
 func TestPrintedCommandContinuesInterruptedRunWithoutName(t *testing.T) {
 	t.Parallel()
 	s := begin(t, nil, "train", "run.yaml", "--set", "run.name=", "--set", "run.note=it's mine")

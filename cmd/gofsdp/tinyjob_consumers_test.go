@@ -11,9 +11,12 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/google/go-cmp/cmp"
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/checkpoint"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // The bounds on the relative difference between two consumers' losses.
@@ -90,6 +93,45 @@ func (r *tinyJob) compareConsumers() consumer {
 		r.compare(got, want)
 	}
 	return want
+}
+
+// compareExportedFiles expects checkpoint export to repeat the card and the other small files of each of a run's exports.
+func (r *tinyJob) compareExportedFiles(name string) {
+	cfg, run := r.loadRun(name)
+	dir := "runs/" + name
+	exists := func(export string) bool { return hfcache.Exists(r.dir + "/" + dir + "/" + export) }
+	var sources []string
+	if saved := checkpoint.Name(run.ExportedStep); exists(saved) {
+		sources = append(sources, saved)
+	}
+	if exists("adapter") {
+		sources = append(sources, "adapter")
+	}
+	for _, source := range sources {
+		for export, flag := range map[string]string{"model": "--precision=" + cfg.Train.Export, "adapter": "--adapter"} {
+			if !exists(export) {
+				continue
+			}
+			again := name + "-" + export + "-of-" + source
+			r.mustRun("checkpoint", "export", dir+"/"+source, again, flag)
+			if diff := cmp.Diff(r.smallFiles(dir+"/"+export), r.smallFiles(again)); diff != "" {
+				r.t.Errorf("%s differs (-run +checkpoint export):\n%s", again, diff)
+			}
+		}
+	}
+}
+
+// smallFiles returns the files of an export other than its weights, by name.
+func (r *tinyJob) smallFiles(dir string) map[string]string {
+	entries, err := os.ReadDir(r.dir + "/" + dir)
+	mustSucceed(r.t, err)
+	files := map[string]string{}
+	for _, e := range entries {
+		if !strings.HasSuffix(e.Name(), ".safetensors") {
+			files[e.Name()] = r.read(dir + "/" + e.Name())
+		}
+	}
+	return files
 }
 
 func (r *tinyJob) compareTwoRanks(want consumer) {

@@ -85,7 +85,7 @@ var servingFlags = regexp.MustCompile(`--special --reverse-prompt|skip_special_t
 func (r *tinyJob) trainOnLaterRows() {
 	keys := map[string]string{
 		"model": "runs/job/" + r.export(), "data.path": "[later.jsonl]", "data.holdout": "0.3", "train.steps": "1", "train.lr": "1e-4",
-		"train.export": "f32", "train.sample.held_out": "1", "run.name": "later", "run.checkpoint.every": "off", "scaling.threads": "1",
+		"train.export": "f32", "train.sample.held_out": "1", "run.name": "later", "scaling.threads": "1",
 	}
 	export := r.export()
 	if r.lora() && r.trainsEncoder() { // such an adapter is continued only on images
@@ -116,6 +116,7 @@ func (r *tinyJob) trainOnLaterRows() {
 	r.write("later.yaml", "{}")
 	r.t.Log(r.mustPrint(append([]string{"train", "later.yaml"}, setFlags(keys)...)...))
 	cfg, run := r.loadRun("later")
+	r.compareExportedFiles("later")
 
 	prompt := run.HeldOutSamples[0].Prompt
 	if !strings.Contains(prompt, r.jobChoice["data.system"]) || (strings.Count(prompt, drawnInstruction) == 1) != r.hasInstruction() {

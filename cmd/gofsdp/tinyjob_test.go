@@ -52,6 +52,7 @@ func TestDrawnJobsAgree(t *testing.T) {
 			r := newTinyJob(t, job, bases)
 			r.train()
 			want := r.compareConsumers()
+			r.compareExportedFiles("job")
 			r.subtest(t, "two ranks", n%3 == 0, func(r *tinyJob) { r.compareTwoRanks(want) })
 			r.subtest(t, "second stage", hasNewKind, func(r *tinyJob) { r.compare(r.secondStage(), want) })
 			if r.samplesSingleMessages() {

@@ -26,6 +26,9 @@ func (m *Manifest) Record() *record.Run {
 		ExportedStep: m.Step, Resumable: !m.Final, DatasetRevisions: map[string]string{},
 		EarlierStages: m.EarlierStages, Instabilities: m.Stability.Found, GRPO: m.GRPO,
 	}
+	if m.Examples > 0 {
+		r.Figures.Examples = record.Known(m.Examples)
+	}
 	if m.Origin != nil {
 		r.Model = m.Origin.Model
 	}

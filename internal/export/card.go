@@ -1,7 +1,6 @@
 package export
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,9 +13,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
-	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/safetensors"
+	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
@@ -36,37 +34,23 @@ func checkpointCard(
 		base, err = checkpointBase(ctx, dir, m, rec.Model.WeightsDir)
 		o.warnOfLicense(err)
 	}
-	base.Layout = x.Layout
-	base.HasExperts = x.Config.Experts.Count > 0
-	base.NeedsRounding = x.Type == safetensors.F32 && m.Rounding().NearestLoses()
-	return modelcard.Files(kind, o.withServing(ctx, base, dir), modelcard.Describe(m.CardSettings(), rec))
+	export := modelcard.Export{Kind: kind, Model: x, Rounding: m.Rounding(), ReadFile: filesIn(ctx, dir), Prompts: o.prompts}
+	return modelcard.Files(export, base, modelcard.Describe(m.CardSettings(), rec))
 }
 
-// withServing adds what the files of a checkpoint or an adapter say about serving it. Either may be absent.
-func (o Options) withServing(ctx context.Context, base modelcard.Base, dir string) modelcard.Base {
-	content, _ := store.ReadFile(ctx, store.Join(dir, hfcache.TokenizerConfigFile))
-	r, recorded := trained.ParseRecord(content)
-	base.Media = r.Media
-	if recorded {
-		r.Prompts = cmp.Or(o.prompts, r.Prompts)
-		base.Usage = &r
+// filesIn returns a reader of the files of a checkpoint or an adapter, which gives nil for an absent one.
+func filesIn(ctx context.Context, dir string) func(name string) []byte {
+	return func(name string) []byte {
+		content, _ := store.ReadFile(ctx, store.Join(dir, name)) // the export reports an error in a file that it needs
+		return content
 	}
-	content, _ = store.ReadFile(ctx, store.Join(dir, hfcache.AdapterBaseFile))
-	var identity peft.Base
-	_ = json.Unmarshal(content, &identity) // a whole model has none
-	base.ResizedVocab = identity.Vocab
-	base.QuantizedBase = identity.Quantization != ""
-	config, _ := store.ReadFile(ctx, store.Join(dir, hfcache.AdapterConfigFile))
-	base.Adapter = serving.DescribeAdapter(config)
-	return base
 }
 
 // tokenizerConfig returns the keys of tokenizer_config.json that differ in an export of source.
 func (o Options) tokenizerConfig(ctx context.Context, source string) map[string]any {
 	r, _ := trained.ReadRecord(source)
 	if store.IsURI(source) {
-		content, _ := store.ReadFile(ctx, store.Join(source, hfcache.TokenizerConfigFile)) // the export reads it too, and reports an error
-		r, _ = trained.ParseRecord(content)
+		r, _ = trained.ParseRecord(filesIn(ctx, source)(hfcache.TokenizerConfigFile))
 	}
 	if o.prompts == nil {
 		if r.Prompts != nil {
@@ -105,7 +89,8 @@ func recordOf(ctx context.Context, dir string, m *checkpoint.Manifest, step int)
 	if m.Origin != nil {
 		run.Model = m.Origin.Model
 	}
-	if run.ExportedStep == step && hasFinalExport(&run) {
+	if steps, _ := run.Figures.Steps.Get(); run.ExportedStep == step && (hasFinalExport(&run) || int(steps) == step) {
+		run.Resumable = run.Resumable && !m.Final // a stop may have ended only the evaluations after the export
 		return &run
 	}
 	rec := m.Record()
@@ -150,10 +135,10 @@ func adapterCard(
 			training = exportedTraining(ctx, store.Join(source, ".."))
 		}
 	}
-	base.Layout = x.Layout
-	base.HasExperts = src.Config.Experts.Count > 0
-	base.NeedsRounding = x.Type == safetensors.F32
-	return modelcard.Files(o.adapterKind(), o.withServing(ctx, base, f.Dir), training)
+	export := modelcard.Export{
+		Kind: o.adapterKind(), Model: x, Rounding: floats.Rounding{Merged: true}, ReadFile: filesIn(ctx, f.Dir), Prompts: o.prompts,
+	}
+	return modelcard.Files(export, base, training)
 }
 
 // exportedTraining describes the export of a finished run, for which an earlier release wrote

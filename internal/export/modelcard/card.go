@@ -31,14 +31,14 @@ const (
 	Full       Kind = iota // a model that was trained without adapters
 	Merged                 // a base plus an adapter
 	Adapter                // in PEFT's format
-	Checkpoint             // its card only carries the base's metadata to a later export
+	checkpoint             // its card only carries the base's metadata to a later export
 )
 
 var descriptions = [...]string{
 	Full:       "A causal language model",
 	Merged:     "A causal language model with a merged LoRA adapter",
 	Adapter:    "A LoRA adapter in PEFT's format",
-	Checkpoint: "A training checkpoint",
+	checkpoint: "A training checkpoint",
 }
 
 // metadata is a card's YAML front matter.
@@ -54,41 +54,41 @@ type metadata struct {
 	Tags        []string `yaml:"tags"`
 }
 
-// Files returns the card and the base's license files, by name.
-func Files(kind Kind, b Base, t Training) map[string][]byte {
+// render returns the card and the base's license files, by name.
+func (c card) render() map[string][]byte {
 	m := metadata{
-		BaseModel: cmp.Or(b.id, b.ancestor), LicenseName: b.licenseName, LicenseLink: b.licenseLink,
-		Datasets: t.datasets, Library: "transformers", Pipeline: "text-generation", Tags: []string{ownTag},
+		BaseModel: cmp.Or(c.id, c.ancestor), LicenseName: c.licenseName, LicenseLink: c.licenseLink,
+		Datasets: c.training.datasets, Library: "transformers", Pipeline: "text-generation", Tags: []string{ownTag},
 	}
-	if b.ImageTokens > 0 {
+	if c.ImageTokens > 0 {
 		m.Pipeline = "image-text-to-text"
 	}
-	if len(b.licenses) == 1 {
-		m.License = b.licenses[0]
-	} else if len(b.licenses) > 1 {
-		m.License = b.licenses
+	if len(c.licenses) == 1 {
+		m.License = c.licenses[0]
+	} else if len(c.licenses) > 1 {
+		m.License = c.licenses
 	}
 	relation := "finetune" // the Hub's "merge" is of several models
-	if kind == Adapter {
+	if c.kind == Adapter {
 		m.Library, relation = "peft", "adapter"
 	}
-	if b.id != "" {
+	if c.id != "" {
 		m.Relation = relation
-	} else if b.ancestor != "" { // an adapter does not apply to it
+	} else if c.ancestor != "" { // an adapter does not apply to it
 		m.Relation = "finetune"
 	}
-	if t.objective != "" {
-		m.Tags = append(m.Tags, t.objective)
+	if c.training.objective != "" {
+		m.Tags = append(m.Tags, c.training.objective)
 	}
-	if kind == Adapter || kind == Merged {
+	if c.kind == Adapter || c.kind == Merged {
 		m.Tags = append(m.Tags, "lora")
 	}
-	var card bytes.Buffer
+	var readme bytes.Buffer
 	front, _ := yaml.Marshal(m) // strings always encode
-	fmt.Fprintf(&card, "---\n%s---\n\n# %s\n\n%s, trained with gofsdp from %s.%s%s\n%s", front, b.title(), descriptions[kind], b.origin(),
-		b.parts(kind)+b.serving(kind), b.terms(), b.example(kind, t)+t.sections)
-	files := map[string][]byte{hfcache.CardFile: card.Bytes()}
-	maps.Copy(files, b.files)
+	fmt.Fprintf(&readme, "---\n%s---\n\n# %s\n\n%s, trained with gofsdp from %s.%s%s\n%s", front, c.title(), descriptions[c.kind], c.origin(),
+		c.parts()+c.serving(), c.terms(), c.example()+c.training.sections)
+	files := map[string][]byte{hfcache.CardFile: readme.Bytes()}
+	maps.Copy(files, c.files)
 	return files
 }
 
@@ -115,44 +115,44 @@ func (b Base) origin() string {
 }
 
 // parts returns a paragraph on the parts of a multimodal base, or "".
-func (b Base) parts(kind Kind) string {
-	switch notice := b.Layout.Notice(); {
-	case kind == Adapter && b.Layout.TrainedVision:
+func (c card) parts() string {
+	switch notice := c.layout.Notice(); {
+	case c.kind == Adapter && c.layout.TrainedVision:
 		return "\n\nIt also adapts the vision encoder. In PEFT, load the base with `AutoModelForImageTextToText`. "
-	case kind == Adapter && b.Layout.Multimodal:
+	case c.kind == Adapter && c.layout.Multimodal:
 		return "\n\nIt adapts only the text decoder. Load the base with `AutoModelForImageTextToText`: on `AutoModelForCausalLM`, PEFT ignores this adapter."
-	case kind != Adapter && notice != "":
+	case c.kind != Adapter && notice != "":
 		return "\n\nNote: " + notice + "."
 	}
 	return ""
 }
 
 // serving returns paragraphs on what servers need, or "".
-func (b Base) serving(kind Kind) (s string) {
-	if v := b.Videos; v.FrameTokens > 0 {
+func (c card) serving() (s string) {
+	if v := c.Videos; v.FrameTokens > 0 {
 		s = fmt.Sprintf("\n\nIt was trained on videos, with %v frames per second, at most %d frames of a file and at most %d tokens per pair of frames. "+
 			"Frames were chosen as by qwen-vl-utils; given a file, transformers and vLLM choose others. %s Images are limited to %d tokens.",
-			v.FPS, v.MaxFrames, v.FrameTokens, serving.VideoVersionNote, b.ImageTokens)
+			v.FPS, v.MaxFrames, v.FrameTokens, serving.VideoVersionNote, c.ImageTokens)
 		s += " For those frames, start vLLM with " + code(strings.Join(serving.VLLMVideoFlags(v), " ")) + ". " + serving.VideoTrustNote
-	} else if b.ImageTokens > 0 {
-		size, flags := fmt.Sprint("at most ", b.ImageTokens), fmt.Sprint("--image-max-tokens ", b.ImageTokens)
-		if n := min(b.ImageMinTokens, b.ImageTokens); n > 0 {
-			size, flags = fmt.Sprint(n, " to ", b.ImageTokens), fmt.Sprint("--image-min-tokens ", n, " ", flags)
+	} else if c.ImageTokens > 0 {
+		size, flags := fmt.Sprint("at most ", c.ImageTokens), fmt.Sprint("--image-max-tokens ", c.ImageTokens)
+		if n := min(c.ImageMinTokens, c.ImageTokens); n > 0 {
+			size, flags = fmt.Sprint(n, " to ", c.ImageTokens), fmt.Sprint("--image-min-tokens ", n, " ", flags)
 		}
 		s = fmt.Sprintf("\n\nIt was trained on images of %s tokens each, and the processor files here have that limit. "+
 			"llama.cpp needs the encoder in a second file (`--mmproj`), and `%s`.", size, flags)
-		if kind == Adapter && !b.Layout.TrainedVision && b.Adapter.VLLMObstacle() == "" {
+		if c.kind == Adapter && !c.layout.TrainedVision && c.adapter.VLLMObstacle() == "" {
 			s += " vLLM uses the base's limit: pass `--mm-processor-kwargs` with the `size` in these files."
 		}
 	}
-	if b.NeedsRounding && (kind == Full || kind == Merged) {
+	if c.needsRounding && (c.kind == Full || c.kind == Merged) {
 		s += roundingParagraph
 	}
-	if kind == Adapter && b.ResizedVocab > 0 {
-		s += fmt.Sprintf("\n\nIt adds tokens. Before PEFT loads it, call `resize_token_embeddings(%d)` on the base.", b.ResizedVocab)
+	if c.kind == Adapter && c.resizedVocab > 0 {
+		s += fmt.Sprintf("\n\nIt adds tokens. Before PEFT loads it, call `resize_token_embeddings(%d)` on the base.", c.resizedVocab)
 	}
-	if kind == Adapter {
-		s += b.adapterServing()
+	if c.kind == Adapter {
+		s += c.adapterServing()
 	}
 	return s
 }

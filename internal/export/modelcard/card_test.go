@@ -28,6 +28,11 @@ func dirWith[T string | []byte](t *testing.T, files map[string]T) string {
 	return dir
 }
 
+// render returns the files of an export without a record.
+func render(kind Kind, b Base, t Training) map[string][]byte {
+	return card{Base: b, kind: kind, training: t}.render()
+}
+
 func TestLicenseMetadata(t *testing.T) {
 	const mit, other = "license: mit\n", "license: other\n"
 	front := func(yaml string) string { return "---\n" + yaml + "---\n# Title\n\n---\nlicense: body\n---\n" }
@@ -62,7 +67,7 @@ func TestLicenseMetadata(t *testing.T) {
 		if (err != nil) != (c.err != "") || err != nil && !strings.Contains(err.Error(), c.err) {
 			t.Errorf("%s: error %v, want %q", name, err, c.err)
 		}
-		files := Files(Full, base, Training{})
+		files := render(Full, base, Training{})
 		_, got, _ := strings.Cut(string(files["README.md"]), "base_model_relation: finetune\n")
 		if got, _, _ = strings.Cut(got, "library_name:"); got != c.want || string(files["LICENSE"]) != "terms" {
 			t.Errorf("%s: metadata %q and LICENSE %q, want %q and the file", name, got, files["LICENSE"], c.want)
@@ -100,9 +105,8 @@ func TestAdapterCard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	base.Adapter.Rank = 8
 	settings, rec := finishedRun()
-	dir := dirWith(t, Files(Adapter, base, Describe(settings, rec)))
+	dir := dirWith(t, card{Base: base, kind: Adapter, training: Describe(settings, rec), adapter: serving.Adapter{Rank: 8}}.render())
 	rec.Task = &record.Task{
 		Metric: "exact_match", Examples: 50, Before: &record.TaskScore{Accuracy: 0.1},
 		Score: record.TaskScore{Accuracy: 0.8, Interval: [2]float64{0.67, 0.888}, Wrong: []record.WrongAnswer{{Prompt: "secret"}}},
@@ -116,7 +120,7 @@ func TestAdapterCard(t *testing.T) {
 		t.Errorf("card (-want +got):\n%s", diff)
 	}
 	training, _ := ReadTraining(dir)
-	if carried, direct := Files(Merged, base, training), Files(Merged, base, Describe(settings, rec)); !cmp.Equal(carried, direct) {
+	if carried, direct := render(Merged, base, training), render(Merged, base, Describe(settings, rec)); !cmp.Equal(carried, direct) {
 		t.Errorf("the card of the merged adapter is\n%s\nwant\n%s", carried["README.md"], direct["README.md"])
 	}
 }
@@ -124,9 +128,9 @@ func TestAdapterCard(t *testing.T) {
 func TestLocalBaseKeepsLicenseAndAncestor(t *testing.T) {
 	base, _ := ReadBase(snapshot, dirWith(t, map[string]string{"README.md": "---\nlicense: other\nlicense_name: acme\nlicense_link: LICENSE\n---\n", "LICENSE": "terms"}))
 	for generation := range 2 {
-		dir := dirWith(t, Files(Full, base, Training{}))
+		dir := dirWith(t, render(Full, base, Training{}))
 		base, _ = ReadBase(dir, dir)
-		files := Files(Full, base, Training{})
+		files := render(Full, base, Training{})
 		const want = "---\nbase_model: acme/small_v2\nbase_model_relation: finetune\nlicense: other\nlicense_name: acme\nlicense_link: LICENSE\n"
 		card := string(files["README.md"])
 		if !strings.HasPrefix(card, want) || strings.Contains(card, dir) || string(files["LICENSE"]) != "terms" {
@@ -140,7 +144,7 @@ func TestForeignCardGivesOnlyItsLicense(t *testing.T) {
 	adapter := dirWith(t, map[string]string{"README.md": "---\nlicense: cc-by-nc-4.0\ndatasets: [ann/rows]\n---\n\n## Details\n/home/ann\n"})
 	base, _ := ReadBase(model, model, adapter)
 	training, _ := ReadTraining(adapter)
-	card := string(Files(Merged, base, training)["README.md"])
+	card := string(render(Merged, base, training)["README.md"])
 	if strings.Contains(card, "acme") || strings.Contains(card, "ann") || !strings.Contains(card, "`mit`, `cc-by-nc-4.0`") {
 		t.Errorf("the card is\n%s", card)
 	}
@@ -148,7 +152,7 @@ func TestForeignCardGivesOnlyItsLicense(t *testing.T) {
 
 func TestCardSaysHowToServe(t *testing.T) {
 	for _, kind := range []Kind{Adapter, Merged} {
-		card := string(Files(kind, Base{ImageTokens: 300, Adapter: serving.Adapter{Experts: true}}, Training{})["README.md"])
+		card := string(card{kind: kind, ImageTokens: 300, adapter: serving.Adapter{Experts: true}}.render()["README.md"])
 		for text, want := range map[string]bool{"pipeline_tag: image-text-to-text": true, "--image-max-tokens 300": true, "merge it first": kind == Adapter} {
 			if strings.Contains(card, text) != want {
 				t.Errorf("kind %d has %q: want %t", kind, text, want)
@@ -159,8 +163,7 @@ func TestCardSaysHowToServe(t *testing.T) {
 
 func TestCardHasImageMinimum(t *testing.T) {
 	for minimum, want := range map[int]string{0: "`--image-max-tokens 32`", 30: "`--image-min-tokens 30 --image-max-tokens 32`"} {
-		base := Base{ImageTokens: 32, ImageMinTokens: minimum}
-		card := string(Files(Merged, base, Training{})["README.md"])
+		card := string(card{kind: Merged, ImageTokens: 32, ImageMinTokens: minimum}.render()["README.md"])
 		if !strings.Contains(card, want) {
 			t.Errorf("the card lacks %s:\n%s", want, card)
 		}
@@ -172,26 +175,29 @@ func TestExampleFollowsTheRows(t *testing.T) {
 	shared := chats
 	shared.Prompts = &trained.Prompts{Variables: chats.Variables}
 	text := Describe(map[string]string{"data.path": "[book.txt]"}, new(record.Run))
+	images := chats
+	images.ImageTokens = 8
+	examples := Describe(map[string]string{"data.path": "[rows.jsonl]"}, &record.Run{Figures: record.Figures{Examples: record.Known[int64](8)}})
 	for name, c := range map[string]struct {
-		base     Base
-		training Training
-		want     string // empty for no example
+		card card
+		want string // empty for no example
 	}{
-		"plain text":    {Base{}, text, `inputs = tokenizer(text, `},
-		"random tokens": {Base{}, Describe(map[string]string{"data.path": "[random]"}, new(record.Run)), ""},
-		"unknown rows":  {Base{}, Training{}, ""},
-		"images":        {Base{Usage: &chats, ImageTokens: 8}, Training{}, "inputs = processor.apply_chat_template("},
-		"NF4":           {Base{Usage: &chats, QuantizedBase: true}, Training{}, "quantization_config=nf4"},
-		"NF4 experts":   {Base{Usage: &chats, QuantizedBase: true, HasExperts: true}, Training{}, "Merge it"},
-		"variables":     {Base{Usage: &chats}, Training{}, `variables = {"brief": True, "persona": "TEXT", "reasoning_effort": "low"}  #`},
-		"with prompts":  {Base{Usage: &shared}, Training{}, `variables = {"persona": "Private", "reasoning_effort": "low", "brief": True}` + "\n"},
+		"plain text":    {card{training: text}, `inputs = tokenizer(text, `},
+		"whole rows":    {card{training: examples, WholeRows: true, recorded: true}, "greedy continuation"},
+		"random tokens": {card{training: Describe(map[string]string{"data.path": "[random]"}, new(record.Run))}, ""},
+		"unknown rows":  {card{}, ""},
+		"images":        {card{Record: images, recorded: true}, "inputs = processor.apply_chat_template("},
+		"NF4":           {card{Record: chats, recorded: true, quantizedBase: true}, "quantization_config=nf4"},
+		"NF4 experts":   {card{Record: chats, recorded: true, quantizedBase: true, hasExperts: true}, "Merge it"},
+		"variables":     {card{Record: chats, recorded: true}, `variables = {"brief": True, "persona": "TEXT", "reasoning_effort": "low"}  #`},
+		"with prompts":  {card{Record: shared, recorded: true}, `variables = {"persona": "Private", "reasoning_effort": "low", "brief": True}` + "\n"},
 	} {
-		c.base.pretrained = true
-		if got := c.base.example(Adapter, c.training); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+		c.card.pretrained, c.card.kind = true, Adapter
+		if got := c.card.example(); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%s: want %q in the example:\n%s", name, c.want, got)
 		}
 	}
-	carried, _ := ReadTraining(dirWith(t, Files(Adapter, Base{pretrained: true}, text)))
+	carried, _ := ReadTraining(dirWith(t, render(Adapter, Base{pretrained: true}, text)))
 	if !carried.plainText {
 		t.Error("a merge of an adapter for plain text loses the example")
 	}

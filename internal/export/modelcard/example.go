@@ -32,45 +32,43 @@ var (
 
 // example returns a section with a Python program that prints the model's greedy reply. It is empty if the kind of the rows
 // is not known, for videos, of which transformers chooses other frames, and for an adapter whose base has no files.
-func (b Base) example(kind Kind, t Training) string {
-	if b.Usage == nil && t.plainText {
-		b.Usage = new(trained.Record)
-	}
-	u := b.Usage
-	if u == nil || kind == Checkpoint || b.Videos.FrameTokens > 0 || kind == Adapter && !b.pretrained {
+func (c card) example() string {
+	hasPrompts := strings.Contains(c.training.sections, servingHeading) // only plain text lacks that section
+	plainText := c.training.plainText || c.WholeRows && !hasPrompts     // whole rows count as examples
+	if !c.recorded && !plainText || c.kind == checkpoint || c.Videos.FrameTokens > 0 || c.kind == Adapter && !c.pretrained {
 		return ""
-	} else if kind == Adapter && b.QuantizedBase && b.HasExperts {
+	} else if c.kind == Adapter && c.quantizedBase && c.hasExperts {
 		return usageHeading + "\nIt was trained on routed experts in NF4, which transformers does not quantize. " +
 			"Merge it with `gofsdp checkpoint export ADAPTER merged`, and use the example in that model's card.\n"
 	}
 	intro := "This prints the greedy reply to `INPUT`."
-	if b.ImageTokens > 0 {
+	if c.ImageTokens > 0 {
 		intro = "This prints the greedy reply to the image file `IMAGE` and the text `INPUT`. If the rows had the text first, swap the two."
-	} else if t.plainText {
+	} else if plainText {
 		intro = "This prints the greedy continuation of `INPUT`."
 	}
-	lines := append(b.loadingLines(kind), "", `text = "INPUT"`)
+	lines := append(c.loadingLines(), "", `text = "INPUT"`)
 	prompt := "text"
-	if u.HasInstruction || u.Prompts != nil && u.Prompts.Instruction != "" {
+	if c.HasInstruction || c.Prompts != nil && c.Prompts.Instruction != "" {
 		lines, prompt = append(lines, promptPlaceholder), "prompt"
 	}
-	if b.ImageTokens > 0 || u.Chat || !u.Plain && strings.Contains(t.sections, servingHeading) { // only plain text lacks that section
-		lines = append(lines, b.chatLines(prompt)...)
+	if c.ImageTokens > 0 || c.Chat || !c.Plain && hasPrompts {
+		lines = append(lines, c.chatLines(prompt)...)
 	} else {
 		lines = append(lines, fmt.Sprintf(`inputs = tokenizer(%s, return_tensors="pt")`, prompt))
 	}
-	if kind == Adapter && b.QuantizedBase { // bitsandbytes uses a GPU if there is one
+	if c.kind == Adapter && c.quantizedBase { // bitsandbytes uses a GPU if there is one
 		lines = append(lines, "inputs = inputs.to(model.device)")
 	}
 	options := "max_new_tokens=256, do_sample=False, repetition_penalty=1.0"
-	if len(u.StopTokens) > 0 && !slices.ContainsFunc(u.StopTokens, func(token string) bool { return !markerToken.MatchString(token) }) {
-		lines = append(lines, "stops = tokenizer.convert_tokens_to_ids("+pythonValue(u.StopTokens)+")")
+	if len(c.StopTokens) > 0 && !slices.ContainsFunc(c.StopTokens, func(token string) bool { return !markerToken.MatchString(token) }) {
+		lines = append(lines, "stops = tokenizer.convert_tokens_to_ids("+pythonValue(c.StopTokens)+")")
 		options += ", eos_token_id=stops"
 	}
 	lines = append(lines, "output = model.generate(**inputs, "+options+")",
 		`print(tokenizer.decode(output[0, inputs["input_ids"].shape[1]:], skip_special_tokens=True))`)
 	return usageHeading + "\n" + intro + " `MODEL` is this directory, or its name on the Hub.\n\n```python\n" +
-		withPrompts(strings.Join(lines, "\n"), u.Prompts) + "\n```\n"
+		withPrompts(strings.Join(lines, "\n"), c.Prompts) + "\n```\n"
 }
 
 // withPrompts replaces the placeholders of the example in text, unless p is nil.
@@ -95,22 +93,22 @@ func variablesLine(object string) string {
 	return "variables = " + serving.PythonLiteral(object)
 }
 
-func (b Base) loadingLines(kind Kind) []string {
+func (c card) loadingLines() []string {
 	class, preprocessor := "AutoModelForCausalLM", "AutoTokenizer"
 	opening := []string{"", `path = "MODEL"`, "tokenizer = AutoTokenizer.from_pretrained(path)"}
-	if b.ImageTokens > 0 || kind == Adapter && b.Layout.Multimodal {
+	if c.ImageTokens > 0 || c.kind == Adapter && c.layout.Multimodal {
 		class = "AutoModelForImageTextToText"
 	}
-	if b.ImageTokens > 0 {
+	if c.ImageTokens > 0 {
 		preprocessor = "AutoProcessor"
 		opening = append(opening[:2], "processor = AutoProcessor.from_pretrained(path)", "tokenizer = processor.tokenizer")
 	}
 	imports := "from transformers import " + class + ", " + preprocessor
-	if kind != Adapter {
+	if c.kind != Adapter {
 		return slices.Concat([]string{imports}, opening, []string{"model = " + class + `.from_pretrained(path, dtype="float32")`})
 	}
 	options := `revision=config.revision, dtype="float32"`
-	if b.QuantizedBase {
+	if c.quantizedBase {
 		imports += ", BitsAndBytesConfig"
 		options += ", quantization_config=nf4"
 		opening = append(opening, `unquantized = ["lm_head", "model.visual", "in_proj_a", "in_proj_b"]`,
@@ -119,25 +117,25 @@ func (b Base) loadingLines(kind Kind) []string {
 	lines := slices.Concat([]string{"from peft import PeftConfig, PeftModel", imports}, opening, []string{
 		"config = PeftConfig.from_pretrained(path)", "base = " + class + ".from_pretrained(config.base_model_name_or_path, " + options + ")",
 	})
-	if b.ResizedVocab > 0 {
-		lines = append(lines, fmt.Sprintf("base.resize_token_embeddings(%d)", b.ResizedVocab))
+	if c.resizedVocab > 0 {
+		lines = append(lines, fmt.Sprintf("base.resize_token_embeddings(%d)", c.resizedVocab))
 	}
 	return append(lines, "model = PeftModel.from_pretrained(base, path)")
 }
 
 // chatLines set the inputs of the model to a chat whose user message is in the variable prompt.
-func (b Base) chatLines(prompt string) (lines []string) {
+func (c card) chatLines(prompt string) (lines []string) {
 	preprocessor, options := "tokenizer", `add_generation_prompt=True, return_dict=True, return_tensors="pt"`
-	if b.ImageTokens > 0 {
+	if c.ImageTokens > 0 {
 		lines = append(lines, `content = [{"type": "image", "path": "IMAGE"}, {"type": "text", "text": `+prompt+"}]")
 		preprocessor, options, prompt = "processor", "tokenize=True, "+options, "content"
 	}
 	messages := `{"role": "user", "content": ` + prompt + "}"
-	if b.Usage.HasSystem {
+	if c.HasSystem {
 		lines, messages = append(lines, systemPlaceholder), `{"role": "system", "content": system}, `+messages
 	}
-	options += map[chat.Thinking]string{chat.ThinkingOn: ", enable_thinking=True", chat.ThinkingOff: ", enable_thinking=False"}[b.Usage.Thinking]
-	if variables := trained.PublicVariables(b.Usage.Variables); variables != "" { // the record may have been edited
+	options += map[chat.Thinking]string{chat.ThinkingOn: ", enable_thinking=True", chat.ThinkingOff: ", enable_thinking=False"}[c.Thinking]
+	if variables := trained.PublicVariables(c.Variables); variables != "" { // the record may have been edited
 		line := variablesLine(variables)
 		if strings.Contains(variables, strconv.Quote(trained.HiddenText)) {
 			line += variablesComment

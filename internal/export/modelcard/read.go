@@ -14,10 +14,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
-	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 const (
@@ -36,8 +33,6 @@ var (
 
 // Base is the model that a run started from. The zero value stands for random weights.
 type Base struct {
-	NeedsRounding bool // the export is in f32, and rounding it to nearest would undo training
-
 	pretrained bool
 	id, commit string // of a Hub model
 	ancestor   string // the Hub model from which gofsdp derived a local one
@@ -45,20 +40,6 @@ type Base struct {
 	licenses                 []string
 	licenseName, licenseLink string
 	files                    map[string][]byte
-
-	// Layout is that of the base's files. The card names the parts that were not trained.
-	Layout layout.Layout
-	// Media has the limits of a run that had images or videos.
-	trained.Media
-	// Adapter describes the one that was trained on this base, if any.
-	Adapter serving.Adapter
-	// ResizedVocab is the size to which an adapter grows the vocabulary, or 0.
-	ResizedVocab int
-	// QuantizedBase says that the adapter was trained on a base with quantized weights.
-	QuantizedBase bool
-	HasExperts    bool // the model is a mixture of experts
-	// Usage is the export's record of its rows, or nil.
-	Usage *trained.Record
 }
 
 // ReadBase describes pretrained weights that were loaded from weightsDir, which need not
@@ -84,9 +65,6 @@ func ReadBase(weightsDir string, dirs ...string) (Base, error) {
 	}
 	return b, errors.Join(errs...)
 }
-
-// Pretrained is false for random weights.
-func (b Base) Pretrained() bool { return b.pretrained }
 
 // HasLicense reports whether a card named the license.
 func (b Base) HasLicense() bool { return len(b.licenses) > 0 }

@@ -90,9 +90,9 @@ func ConvertedFiles(dir string, rounded bool, prompts *trained.Prompts) (map[str
 var earlierAdapterFlags = lazyregexp.New(`(?m)^- vLLM with the unmerged adapter: .*\n`)
 
 // adapterServing returns a paragraph on whether vLLM applies the adapter, or "" if that is not known.
-func (b Base) adapterServing() string {
-	a := b.Adapter
-	a.Vision = a.Vision || b.Layout.TrainedVision
+func (c card) adapterServing() string {
+	a := c.adapter
+	a.Vision = a.Vision || c.layout.TrainedVision
 	const merge = "`gofsdp checkpoint export ADAPTER merged --precision bf16`"
 	switch obstacle := a.VLLMObstacle(); {
 	case a.Experts:
@@ -100,7 +100,7 @@ func (b Base) adapterServing() string {
 			"To serve it, merge it first: " + merge + "."
 	case obstacle != "":
 		return "\n\nTo serve it, merge it first, because " + obstacle + ": " + merge + "."
-	case b.Videos.FrameTokens > 0:
+	case c.Videos.FrameTokens > 0:
 		return "\n\nTo serve it, merge it first, because the base's processor would resize the frames of videos: " + merge + "."
 	case a.Rank == 0:
 		return ""

@@ -15,7 +15,7 @@ func TestCardsKeepAllStagesButNoUserNotes(t *testing.T) {
 	for stage := 1; stage <= 3; stage++ {
 		rec := &record.Run{ExportedStep: stage, EarlierStages: ReadStages(dir, "")}
 		settings := map[string]string{"data.path": fmt.Sprintf("[hf://datasets/acme/set%d]", stage), "train.lr": fmt.Sprint(stage, "e-05")}
-		card = string(Files(Full, Base{}, Describe(settings, rec))["README.md"])
+		card = string(render(Full, Base{}, Describe(settings, rec))["README.md"])
 		edited := strings.Replace(card, "## Data\n", "## Data\nTrained on /private/rows\n", 1) + "A private note.\n- Warning: <b>private</b>\n"
 		if err := os.WriteFile(filepath.Join(dir, "README.md"), []byte(edited), 0o666); err != nil {
 			t.Fatal(err)
