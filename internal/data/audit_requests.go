@@ -33,8 +33,7 @@ func (a *requestAudit) add(d placed) {
 	for i, m := range c.Messages {
 		asked = asked || m.Role == chat.User
 		if asked && m.Role == chat.Assistant && !m.NoLoss {
-			c.Messages = c.Messages[:i+1]
-			a.sampler.AddChat(c)
+			a.sampler.AddChat(c, i)
 			return
 		}
 	}
@@ -57,7 +56,7 @@ func (a *requestAudit) addPrompt(p *pendingPrompt) {
 	switch {
 	case p.file.validation:
 	case p.Kind == rowdecode.Conversation && !p.rendered && p.Prefill == "":
-		a.sampler.AddChat(p.Chat)
+		a.sampler.AddChat(p.Chat, len(p.Chat.Messages)-1)
 	default:
 		a.sampler.AddPrompt(p.question.Prompt)
 	}

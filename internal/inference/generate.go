@@ -112,8 +112,12 @@ func (j Job) Converse(ctx context.Context, in io.Reader, errOut io.Writer, termi
 			continue
 		}
 		turns++
+		line = strings.TrimRight(line, "\r\n")
+		if turns == 1 || !model.InstructsOnce { // a model of single turns has answered no message without it
+			line = withInstruction(instruction, system, line, false)
+		}
 		out := newTextStream(j.Stream)
-		reply, err := c.Send(ctx, instruction.Apply(strings.TrimRight(line, "\r\n")), out.emit)
+		reply, err := c.Send(ctx, line, out.emit)
 		out.printed = out.printed || err == nil // an empty reply has its line too
 		if err := out.end(reply, err, t.Sample.Tokens, j.Log); err != nil {
 			return err

@@ -207,7 +207,7 @@ func (j Job) preparePrompt(ctx context.Context, in trained.Input) (Work, error) 
 		if err != nil {
 			return Work{}, err
 		}
-		prompt.System, prompt.Text = system, instruction.Apply(prompt.Text)
+		prompt.System, prompt.Text = system, withInstruction(instruction, system, prompt.Text, len(j.Images)+len(j.Videos) > 0)
 	}
 	pass, err := j.Model.PreparePrompt(ctx, prompt, t.Sample, uint64(t.Seed), out.emit, &reply)
 	return Work{[]*Pass{pass}, func(err error) error {

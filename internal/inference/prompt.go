@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/trained"
 )
@@ -49,4 +50,11 @@ func (j Job) chatFormat(m trained.Model) (system string, instruction rowdecode.I
 		j.Log("note: using %s of training, from %s", strings.Join(used, " and "), from)
 	}
 	return system, instruction, nil
+}
+
+// withInstruction returns a message as training and --input give it to the model at the start of a chat.
+func withInstruction(i rowdecode.Instruction, system, message string, hasMedia bool) string {
+	messages := []chat.Message{{Role: chat.System, Content: system}, {Role: chat.User, Content: message}}
+	i.AddToChat(messages, hasMedia)
+	return messages[1].Content
 }

@@ -40,6 +40,8 @@ type Record struct {
 	// HasSystem and HasInstruction say that the prompts had those.
 	HasSystem      bool `json:"system,omitempty"`
 	HasInstruction bool `json:"instruction,omitempty"`
+	// InstructsOnce says that later messages lacked the instruction, in the latest stage that had chats of several turns.
+	InstructsOnce bool `json:"instruction_once,omitempty"`
 	// Variables are the chat_template_kwargs that the chats shared, as a JSON object; see PublicVariables.
 	Variables string `json:"variables,omitempty"`
 	// Prompts has their text. Only gofsdp checkpoint export --with-prompts sets it.

@@ -35,6 +35,10 @@ func NewRecorder(run *train.Run) *Recorder {
 	r.Videos, _ = imagefeed.VideoLimits(d.Images)
 	earlier, _ := ReadRecord(d.Tokenizer.Dir())
 	r.Replies = earlier.Replies
+	r.InstructsOnce = earlier.InstructsOnce && r.HasInstruction
+	if later := d.Requests().LaterMessage; later != "" && r.HasInstruction {
+		r.InstructsOnce = sharedInstruction(run.Work.Data).Apply(later) != later
+	}
 	r.HiddenTokens = earlier.HiddenTokens || len(specialtokens.Trained(d)) > 0
 	for _, id := range d.StopTokens() {
 		r.StopTokens = append(r.StopTokens, string(d.Tokenizer.TokenBytes(id)))

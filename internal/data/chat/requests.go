@@ -26,6 +26,7 @@ type RequestSummary struct {
 	System              string // of nearly all rows, or ""
 	Variables           string // the chat_template_kwargs of nearly all rows, as a JSON object, or ""
 	Example             string // the body of a request for one typical row, or "" if all are too large
+	LaterMessage        string // of a user in one row, after the first; "" if all have a single turn
 }
 
 // RequestSampler keeps a uniform sample of a stream of rows, which depends only on their order. Its zero value is ready.
@@ -40,6 +41,7 @@ type sampledRow struct {
 	prompt            string
 	conversation      string // encoded, up to its reply
 	system, variables string
+	laterMessage      string
 	hasTools          bool
 }
 
@@ -73,15 +75,20 @@ func (s *RequestSampler) AddPrompt(prompt string) {
 	}
 }
 
-// AddChat adds a chat whose last message is the reply to the request.
-func (s *RequestSampler) AddChat(c Conversation) {
+// AddChat adds a chat, in which the message at index reply answers the request.
+func (s *RequestSampler) AddChat(c Conversation, reply int) {
 	r := s.next()
 	if r == nil {
 		return
 	}
+	users := slices.DeleteFunc(slices.Clone(c.Messages), func(m Message) bool { return m.Role != User })
+	c.Messages = c.Messages[:reply+1]
 	*r = sampledRow{conversation: bounded(c.WithStubReply().Encode()), variables: bounded(c.VariablesJSON()), hasTools: c.ListsTools()}
 	if first := c.Messages[0]; first.Role == System {
 		r.system = bounded(first.Text())
+	}
+	if len(users) > 1 {
+		r.laterMessage = bounded(users[1].Text())
 	}
 }
 
@@ -92,6 +99,7 @@ func (s *RequestSampler) Summarize(t *Template, style Style) RequestSummary {
 	for _, r := range s.rows {
 		systems[r.system]++
 		variables[r.variables]++
+		summary.LaterMessage = cmp.Or(summary.LaterMessage, r.laterMessage)
 		if r.hasTools {
 			summary.RowsWithTools++
 		}

@@ -123,25 +123,31 @@ func (x *Decoder) addInstruction(d *Document) {
 	if d.Rejected != nil {
 		x.addInstruction(d.Rejected)
 	}
-	i := x.instruction
-	add := func(prompt *string) bool {
-		// A blank prompt stays so for the checks of those, unless the row's image is its question.
-		if IsRendered(*prompt) || strings.TrimSpace(*prompt) == "" && x.Options.ImageColumn+x.Options.VideoColumn == "" {
-			return false
-		}
-		*prompt = i.Apply(*prompt)
-		return true
-	}
-	if d.Kind == PromptCompletion && add(&d.Prompt) && d.Text != "" && !strings.HasPrefix(d.Text, i.Separator) {
+	i, hasMedia := x.instruction, x.Options.ImageColumn+x.Options.VideoColumn != ""
+	if d.Kind == PromptCompletion && i.addTo(&d.Prompt, hasMedia) && d.Text != "" && !strings.HasPrefix(d.Text, i.Separator) {
 		d.Text = i.Separator + d.Text
 	}
-	for k := range d.Chat.Messages {
-		switch m := &d.Chat.Messages[k]; {
+	i.AddToChat(d.Chat.Messages, hasMedia)
+}
+
+// AddToChat gives i to the first user message, unless the system prompt has it. hasMedia says that images or videos will be added.
+func (i Instruction) AddToChat(messages []chat.Message, hasMedia bool) {
+	for k := range messages {
+		switch m := &messages[k]; {
 		case m.Role == chat.System && i.After == "" && hasSentence(m.Content, strings.TrimSpace(i.Before)):
 			return
 		case m.Role == chat.User:
-			add(&m.Content)
+			i.addTo(&m.Content, hasMedia)
 			return
 		}
 	}
+}
+
+// addTo reports whether the prompt takes an instruction. A blank one stays so for the checks of those, unless an image is its question.
+func (i Instruction) addTo(prompt *string, hasMedia bool) bool {
+	if IsRendered(*prompt) || strings.TrimSpace(*prompt) == "" && !hasMedia {
+		return false
+	}
+	*prompt = i.Apply(*prompt)
+	return true
 }

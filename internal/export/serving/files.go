@@ -82,7 +82,7 @@ func readModel(ctx context.Context, dir, export string) (m Model, _ error) {
 	cfg, rows := *use.Run, use.Record
 	m = Model{
 		Data: rec.Data, Step: rec.ExportedStep, SequenceLength: cfg.Data.SequenceLength, TrainedTokenizer: cfg.Data.Tokenizer == "train",
-		PromptFormats: promptFormats(cfg), ImageTokens: use.ImageTokens, Redacted: rec.Redacted,
+		PromptFormats: promptFormats(cfg), InstructsOnce: use.InstructsOnce, ImageTokens: use.ImageTokens, Redacted: rec.Redacted,
 	}
 	if cfg.Train.Generates() {
 		m.CompletionLength = cfg.Train.GRPO.MaxCompletionLength

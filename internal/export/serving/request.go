@@ -63,6 +63,9 @@ func (m Model) writeRequest(p *page) {
 	for _, format := range m.PromptFormats {
 		p.code("jinja", strconv.Quote(format))
 	}
+	if m.InstructsOnce {
+		p.paragraph("In a chat, only the first user message has the instruction.")
+	}
 	if m.lacksText(request.Raw+strings.Join(m.PromptFormats, ""), "request", "system", "tools", "variables", "prompt", "instruction") {
 		p.paragraph("This section has %s. Restore that text.", redactionNote)
 	}

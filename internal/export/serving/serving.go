@@ -32,6 +32,7 @@ type Model struct {
 	NeedsRounding bool
 
 	PromptFormats    []string // the distinct values of data.template.prompt, with data.instruction
+	InstructsOnce    bool     // see trained.Record
 	SequenceLength   int
 	CompletionLength int // GRPO's limit, or 0
 	TrainedTokenizer bool

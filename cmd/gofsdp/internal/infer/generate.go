@@ -25,7 +25,7 @@ type GenerateFlags struct {
 	Prompt      []string `short:"p" sep:"none" placeholder:"TEXT" help:"Text to continue; - reads standard input."`
 	Chat        bool     `help:"Send prompts as user messages through the model's chat template, and print only the replies. Without -p or --input, hold a conversation with one message per line of standard input."`
 	System      *string  `placeholder:"TEXT" help:"With --chat: the system message; by default that of the model's training, and '' is none."`
-	Instruction *string  `placeholder:"TEXT" help:"With --chat and without --input: the paragraph that starts each message; by default the instruction of the model's training, and '' is none."`
+	Instruction *string  `placeholder:"TEXT" help:"With --chat and without --input: the paragraph that starts each message, or only the first if the model was trained that way; by default the instruction of the model's training, and '' is none."`
 	Temperature float64  `default:"0.8" help:"Sampling temperature; 0 is greedy decoding."`
 	TopP        float64  `default:"0.95" help:"Nucleus sampling: keep the most likely tokens up to this total probability."`
 	Seed        uint64   `default:"0" help:"Random seed for sampling."`
