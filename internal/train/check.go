@@ -9,14 +9,12 @@ import (
 	"github.com/gofsdp/gofsdp/device"
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/train/loader"
-	"github.com/gofsdp/gofsdp/model"
 )
 
 // Check finds all that can be wrong with a run before it starts on a device. Its stages open the model, plan,
@@ -27,11 +25,15 @@ func Check(ctx context.Context, w Work, env RankEnv, info device.Info, log func(
 	if w.Data, err = w.Train.DataSettings(w.Data); err != nil {
 		return nil, err
 	}
-	m, err := w.openModel()
+	m, tok, err := w.openModel()
 	if err != nil {
 		return nil, err
 	}
-	r = newRun(w, m, info)
+	w.Data = imagefeed.Enable(w.Data, m.Source)
+	if w.Data.Random() {
+		w.Data.Tokenizer = data.TokenizerModel // only samples and the export use it
+	}
+	r = &Run{Work: w, Model: m, info: info}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.Close())
@@ -41,7 +43,7 @@ func Check(ctx context.Context, w Work, env RankEnv, info device.Info, log func(
 	if r.Plan, err = r.firstPlan(env); err != nil {
 		return r, err
 	}
-	if r.Data, err = r.readData(ctx, m.tokenizer, log); err != nil {
+	if r.Data, err = r.readData(ctx, tok, log); err != nil {
 		return r, err
 	}
 	if err := r.planForData(env); err != nil {
@@ -50,7 +52,7 @@ func Check(ctx context.Context, w Work, env RankEnv, info device.Info, log func(
 	if err := r.checkData(ctx, log); err != nil {
 		return r, err
 	}
-	if err := r.prepareParts(ctx, env, m, log); err != nil {
+	if err := r.prepareParts(ctx, env, log); err != nil {
 		return r, err
 	}
 	if r.Plan, err = env.useSpareMemory(r.Plan, info, log); err != nil {
@@ -59,50 +61,27 @@ func Check(ctx context.Context, w Work, env RankEnv, info device.Info, log func(
 	return r, r.Model.holdOriginals(r.Plan, r.Data.Tokenizer, w.SkipWeights)
 }
 
-// openedModel is a run's model with its files open.
-type openedModel struct {
-	resolved  resolvedModel
-	source    model.Source         // as it is trained
-	tokenizer *tokenizer.Tokenizer // nil if the model has none
-	weights   *hf.Weights          // nil if they are fresh or skipped
-}
-
 // openModel resolves the model and opens its files. It completes w.Train from a continued adapter.
-// The caller closes the weights.
-func (w *Work) openModel() (m openedModel, err error) {
-	if m.resolved, err = w.Train.resolveModel(hfcache.AtRevision(w.Model, w.Revision)); err != nil {
-		return m, err
+// tok is nil if the model has none. The caller closes the weights.
+func (w *Work) openModel() (m InitialModel, tok *tokenizer.Tokenizer, err error) {
+	if m, err = w.Train.resolveModel(hfcache.AtRevision(w.Model, w.Revision)); err != nil {
+		return m, nil, err
 	}
-	mode := w.Train.Weights
+	mode := m.mode
 	if w.SkipWeights {
 		mode = "fresh"
 	}
-	if m.tokenizer, m.weights, err = loader.Open(m.resolved.base, m.resolved.initial, mode); err != nil {
-		return m, err
+	if tok, m.weights, err = loader.Open(m.base, m.adapter, mode); err != nil {
+		return m, nil, err
 	}
-	m.tokenizer = cmp.Or(m.resolved.tokenizer, m.tokenizer)
-	m.source = m.resolved.trained
-	m.source.Name = w.Model
-	if m.resolved.initial != nil {
-		m.source.Revision = w.Revision
-	}
-	return m, nil
-}
-
-// newRun returns a run without a plan or data. It takes over the model's weights.
-func newRun(w Work, m openedModel, info device.Info) *Run {
-	w.Data = imagefeed.Enable(w.Data, m.source)
-	if w.Data.Random() {
-		w.Data.Tokenizer = data.TokenizerModel // only samples and the export use it
-	}
-	r := &Run{Work: w, info: info, Model: InitialModel{
-		Source: m.source, base: m.resolved.base, adapter: m.resolved.initial, mode: w.Train.Weights, seed: uint64(w.Train.Seed),
-		weights: m.weights, newTokens: m.resolved.newTokens,
-	}}
 	if m.weights != nil {
-		r.Model.layout = m.weights.Layout()
+		m.layout = m.weights.Layout()
 	}
-	return r
+	m.Name = w.Model
+	if m.adapter != nil {
+		m.Revision = w.Revision
+	}
+	return m, cmp.Or(m.extended, tok), nil
 }
 
 // firstPlan plans from the settings alone, so that a run which cannot fit fails before it reads its data.
@@ -177,7 +156,7 @@ func (r *Run) checkData(ctx context.Context, log func(string, ...any)) error {
 }
 
 // prepareParts adds images and adapters to the plan, chooses the samples, and logs what will be trained.
-func (r *Run) prepareParts(ctx context.Context, env RankEnv, m openedModel, log func(string, ...any)) error {
+func (r *Run) prepareParts(ctx context.Context, env RankEnv, log func(string, ...any)) error {
 	w := r.Work
 	if err := r.planImages(env, log); err != nil {
 		return err
@@ -185,7 +164,7 @@ func (r *Run) prepareParts(ctx context.Context, env RankEnv, m openedModel, log 
 	r.samples.choose(ctx, w, r.thinking, log)
 	if !w.Resuming {
 		log("weights: %s", r.Model.origin())
-		m.resolved.logNewTokens(w.Train.NewTokens, r.Data, log)
+		r.Model.logNewTokens(w.Train.NewTokens, r.Data, log)
 	}
 	r.Model.checkFiles(r.Data.Tokenizer, log)
 	r.checkStopTokens(log)

@@ -60,3 +60,17 @@ func (r *Run) VideoDamage() record.VideoDamage {
 	s := r.videos.Stats()
 	return record.VideoDamage{Clips: s.Damaged, RepeatedFrames: s.Repeated}
 }
+
+// cacheImageFeatures lets the run keep a frozen vision encoder's outputs for the images that it needs again.
+func (r *Run) cacheImageFeatures(env RankEnv) {
+	if r.images == nil || env.SpareHostBytes == nil {
+		return
+	}
+	reuse := imagefeed.Never
+	if r.Work.Train.Generates() {
+		reuse = imagefeed.Soon
+	} else if epochs := r.EpochsPerStep() * float64(r.Steps()); epochs > 1+r.EpochsPerStep() || r.Work.Train.objective().pairs {
+		reuse = imagefeed.NextEpoch // pairs also have a pass of the reference model
+	}
+	r.images.CacheFeatures(env.SpareHostBytes(r.Plan), reuse)
+}

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
-	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/model"
 )
@@ -58,25 +57,10 @@ func (l LoRA) mergesQuantized() bool { return l.Rank > 0 && l.Merge && l.quantiz
 // It also notes in s.LoRA whether the weights' type allows a smaller NF4 base, and resolves s.Export.
 func (s *Settings) ResolveModel(name string) (model.Source, error) {
 	m, err := s.resolveModel(name)
-	return m.trained, err
+	return m.Source, err
 }
 
-// resolvedModel is the model from which a run starts.
-type resolvedModel struct {
-	base    model.Source  // as its files have it
-	trained model.Source  // base with the vocabulary and tying that the run trains
-	initial *peft.Adapter // the adapter that training continues, or nil
-
-	// Both are nil without Settings.NewTokens.
-	tokenizer *tokenizer.Tokenizer
-	newTokens peft.NewTokens
-}
-
-func newResolvedModel(base model.Source, initial *peft.Adapter) resolvedModel {
-	return resolvedModel{base: base, trained: initial.Model(base), initial: initial}
-}
-
-func (s *Settings) resolveModel(name string) (resolvedModel, error) {
+func (s *Settings) resolveModel(name string) (InitialModel, error) {
 	src, a, err := peft.Resolve(name, s.LoRA.BaseModel)
 	switch {
 	case err != nil:
@@ -97,7 +81,7 @@ func (s *Settings) resolveModel(name string) (resolvedModel, error) {
 	if err == nil {
 		err = s.checkVisionModel(src, a)
 	}
-	m := newResolvedModel(src, a)
+	m := s.newInitialModel(src, a)
 	if err == nil {
 		err = s.addTokens(&m)
 	}

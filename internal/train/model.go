@@ -49,13 +49,19 @@ type InitialModel struct {
 	mode    string        // train.weights
 	seed    uint64        // of fresh weights and adapters
 
-	weights   *hf.Weights    // nil if they are fresh, and once they are loaded
-	layout    layout.Layout  // of their files
-	rowCopies rowCopies      // applied to them as they load
-	newTokens peft.NewTokens // likewise
+	weights   *hf.Weights          // nil if they are fresh, and once they are loaded
+	layout    layout.Layout        // of their files
+	rowCopies rowCopies            // applied to them as they load
+	newTokens peft.NewTokens       // likewise
+	extended  *tokenizer.Tokenizer // with train.new_tokens; nil without any
 	originals originals
 
 	baseDigest, visionDigest string // set by Digests
+}
+
+// newInitialModel returns the model that adapter, which may be nil, makes of base. It opens no files.
+func (s *Settings) newInitialModel(base model.Source, adapter *peft.Adapter) InitialModel {
+	return InitialModel{Source: adapter.Model(base), base: base, adapter: adapter, mode: s.Weights, seed: uint64(s.Seed)}
 }
 
 func (m *InitialModel) loadsWeights() bool { return m.HasWeights && m.mode != "fresh" }

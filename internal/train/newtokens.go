@@ -32,18 +32,18 @@ func (s Settings) checkNewTokens() (errs []error) {
 
 // addTokens gives m the tokenizer and the vocabulary with NewTokens. A model without a tokenizer, which can
 // only be planned, is left as it is.
-func (s Settings) addTokens(m *resolvedModel) error {
+func (s Settings) addTokens(m *InitialModel) error {
 	if len(s.NewTokens) == 0 || s.Infers() {
 		return nil
 	}
-	tok, err := loader.OpenTokenizer(m.base, m.initial)
+	tok, err := loader.OpenTokenizer(m.base, m.adapter)
 	if err != nil || tok == nil {
 		return err
 	}
-	if m.tokenizer, m.newTokens, err = peft.AddTokens(tok, s.NewTokens); err != nil {
+	if m.extended, m.newTokens, err = peft.AddTokens(tok, s.NewTokens); err != nil {
 		return fmt.Errorf("train.new_tokens: %w", err)
 	}
-	m.trained.Config.Vocab = m.newTokens.Vocab(m.trained.Config.Vocab)
+	m.Config.Vocab = m.newTokens.Vocab(m.Config.Vocab)
 	return nil
 }
 
@@ -54,37 +54,38 @@ func (s Settings) OpenTokenizer(name string) (model.Source, *tokenizer.Tokenizer
 	if err != nil {
 		return src, nil, err
 	}
-	m := newResolvedModel(src, a)
-	if err = s.addTokens(&m); err == nil && m.tokenizer == nil {
-		m.tokenizer, err = loader.OpenTokenizer(src, a)
+	m := s.newInitialModel(src, a)
+	if err = s.addTokens(&m); err != nil || m.extended != nil {
+		return m.Source, m.extended, err
 	}
-	return m.trained, m.tokenizer, err
+	tok, err := loader.OpenTokenizer(src, a)
+	return m.Source, tok, err
 }
 
 // checkNewRows rejects new tokens whose rows the plan o could not train, or its adapter could not store.
-func (m resolvedModel) checkNewRows(o *fsdp.Options) error {
+func (m *InitialModel) checkNewRows(o *fsdp.Options) error {
 	switch {
 	case len(m.newTokens) == 0 || o.Trains(model.EmbedName) && o.Trains(o.Model.HeadName()):
 	case o.Adapter == nil:
 		return errors.New("train.new_tokens: their rows are frozen; add embed_tokens and lm_head to train.unfreeze, or set train.lora.rank")
 	case o.Model.Tied != m.base.Config.Tied:
 		return fmt.Errorf("train.new_tokens: the adapter %s has untied the LM head, so it cannot hold token rows; "+
-			"merge it with `gofsdp checkpoint export %[1]s DIR`, and train that model", m.initial.Dir)
+			"merge it with `gofsdp checkpoint export %[1]s DIR`, and train that model", m.adapter.Dir)
 	}
 	return nil
 }
 
 // logNewTokens reports the added tokens, the spellings that were tokens already, and the tokens that d never trains
 // or that servers hide.
-func (m resolvedModel) logNewTokens(spellings []string, d *data.Data, log func(string, ...any)) {
-	if m.tokenizer == nil {
+func (m *InitialModel) logNewTokens(spellings []string, d *data.Data, log func(string, ...any)) {
+	if m.extended == nil {
 		return
 	}
-	vocab := m.trained.Config.Vocab
+	vocab := m.Config.Vocab
 	read, predicted := usedTokens(d.Train, vocab)
 	var existing, unused []string
 	for _, spelling := range spellings {
-		if id := m.tokenizer.Encode(nil, spelling)[0]; m.newTokens[id] == nil {
+		if id := m.extended.Encode(nil, spelling)[0]; m.newTokens[id] == nil {
 			existing = append(existing, spelling)
 		} else if !read[id] && !predicted[id] {
 			unused = append(unused, spelling)

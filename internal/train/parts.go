@@ -28,9 +28,9 @@ func (s Settings) PlanVision(o *fsdp.Options) { s.selection().ApplyToTower(o) }
 
 // resolveParts checks Freeze and Unfreeze against the model. If training continues an adapter, it also
 // unfreezes the modules that it holds in full.
-func (s *Settings) resolveParts(m resolvedModel) (err error) {
-	src := m.trained
-	if a := m.initial; a != nil {
+func (s *Settings) resolveParts(m InitialModel) (err error) {
+	src := m.Source
+	if a := m.adapter; a != nil {
 		if s.Unfreeze, err = s.selection().Continue(a, src); err != nil {
 			return err
 		}

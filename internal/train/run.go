@@ -17,6 +17,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/train/forgetting"
+	"github.com/gofsdp/gofsdp/internal/train/loader"
 )
 
 // Work is what a run does, wherever it runs.
@@ -136,6 +137,53 @@ type Run struct {
 	trainer trainer // set by Start
 	best    bestStep
 	step    int // of the engine's weights
+}
+
+// Start allocates the engine of a checked run on dev and sets its weights. It is
+// collective. env must be the one given to Check.
+func (r *Run) Start(env RankEnv, dev device.Device) (err error) {
+	if err := r.OpenRewards(context.Background(), nil); err != nil {
+		return err
+	}
+	if r.Resume != nil {
+		r.step = r.Resume.Summary.Steps
+	}
+	var comms fsdp.Comms
+	if env.Ranks > 1 {
+		if comms, err = env.Join(r.Plan); err != nil {
+			return err
+		}
+	}
+	r.dev = dev
+	r.env = env
+	r.flight = cmp.Or(env.Flight, fsdp.NewFlight())
+	// Ranks tokenize and read weights at different speeds. A barrier after each keeps
+	// that difference out of the next collective, which has a timeout.
+	if err := env.barrier(); err != nil {
+		return err
+	}
+	if r.Engine, err = r.flight.NewEngine(r.Plan, dev, comms); err != nil {
+		return loader.ExplainIntegerGEMM(err, "train.lora.base", "set it to full or nf4")
+	}
+	r.attachForgetting()
+	if !loader.IgnoresWeights(dev) {
+		if r.images, err = loader.AttachImages(r.Engine, r.Model.weights, r.Data.Images, env.tick); err != nil {
+			return err
+		}
+		r.cacheImageFeatures(env)
+		if err = errors.Join(r.Model.load(r.Engine, r.Resume, env.tick), r.Model.closeWeights()); err != nil {
+			return err
+		}
+	}
+	if err := env.barrier(); err != nil {
+		return err
+	}
+	r.trainer = r.Work.Train.objective().start(r)
+	r.best = newBestStep(r.trainer.observations(), r.Data.Fingerprint, r.Resume, r.Plan.Snapshot)
+	if err := r.Engine.Refresh(); err != nil || !r.Resume.restoresAtStart() {
+		return err
+	}
+	return r.finishResume()
 }
 
 // Close gives back what Check and Start took. The device stays open.
