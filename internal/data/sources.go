@@ -63,6 +63,18 @@ func (s Settings) TrainingPaths() []string {
 	return paths
 }
 
+// Datasets returns the settings of each of data.sources, or s itself if there are none.
+func (s Settings) Datasets() []Settings {
+	if len(s.Sources) == 0 {
+		return []Settings{s}
+	}
+	all := make([]Settings, len(s.Sources))
+	for i := range all {
+		all[i] = s.OfSource(i)
+	}
+	return all
+}
+
 // OfSource returns the settings that read Sources[i] alone, without its Limit and Repeat.
 func (s Settings) OfSource(i int) Settings {
 	source, pairs := s.Sources[i], s.hasPairs()

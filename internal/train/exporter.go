@@ -47,12 +47,12 @@ func NewExporter(r *Run) Exporter {
 	s := &r.Work.Train
 	e := Exporter{
 		Layout: r.Model.layout, Type: safetensors.F32,
-		Rounding: floats.Rounding{Setting: s.ExportRounding, Merged: r.Plan.Adapter != nil, Fresh: !r.Model.loadsWeights(), Precision: s.Precision},
+		Rounding: floats.Rounding{Setting: s.ExportRounding, Merged: r.Plan.Adapter != nil, Precision: s.Precision},
 
 		model: &r.Model, plan: r.Plan, gatherer: gatherer{r.Engine, r.env.barrier, r.env.tick}, data: r.Data, thinking: r.thinking,
 		exportsModel: s.ExportsModel(), randomData: r.Work.Data.Random(), modelTokenizer: r.Work.Data.Tokenizer == data.TokenizerModel,
 	}
-	e.Layout.TrainedVision = r.Plan.Images.Train
+	e.Layout.TrainedVision, e.Rounding.Fresh = r.Plan.Images.Train, !r.Model.loadsWeights()
 	if r.Resume != nil {
 		e.Layout, e.Rounding.Fresh = r.Resume.Layout, r.Resume.Fresh
 	}
@@ -198,7 +198,8 @@ func (e Exporter) withAdapter(write func(peft.Export) error) error {
 
 // describeAdapter returns an export of the run's adapter on x, without its tensors.
 func (e Exporter) describeAdapter(x hf.Export) peft.Export {
-	return peft.Export{Spec: e.plan.Adapter, Base: e.model.identity(), Dropout: e.plan.Dropout, Saved: roles.Trained(&e.plan.Options), Model: x}
+	o := &e.plan.Options
+	return peft.Export{Spec: o.Adapter, Base: e.model.identity(), Dropout: o.Dropout, Saved: roles.Trained(o), Model: x}
 }
 
 // describeFiles returns an export with only its config and tokenizer files. Those of a model directory are copied.

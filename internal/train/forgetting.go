@@ -48,7 +48,8 @@ func (r *Run) checkGeneralPrompts(log func(string, ...any)) {
 	if !s.Replay && !s.Drift {
 		return
 	}
-	s.Training = drift.Training{Objective: w.Train.objective().name, DPOLoss: w.Train.DPO.LossType, ContinuesAdapter: r.Model.adapter != nil}
+	s.Training = drift.Training{Objective: w.Train.objective().name, DPOLoss: w.Train.DPO.LossType}
+	s.Training.ContinuesAdapter = r.Model.adapter != nil
 	if s.Replay {
 		s.Training.ReplayExamples, _ = r.Data.Train.Replayed()
 		s.Training.ReplayPrompts = len(r.Data.ReplayPrompts())

@@ -297,7 +297,8 @@ func TestBaseModelWithAdapterStopsInPEFT(t *testing.T) {
 	r := openOn(t, w, dev)
 	_, err = r.Train(t.Context(), &seen{})
 	noError(t, err)
-	for name, stream := range map[string]func(func(string) (io.WriteCloser, error)) error{"adapter": ExporterWithRecord(r).WriteAdapter, "model": ExporterWithRecord(r).WriteModel} {
+	x := ExporterWithRecord(r)
+	for name, stream := range map[string]func(func(string) (io.WriteCloser, error)) error{"adapter": x.WriteAdapter, "model": x.WriteModel} {
 		noError(t, atomicfile.WriteNewDir(name, filepath.Join(dir, name), stream))
 	}
 	var replies map[string][]string

@@ -44,9 +44,8 @@ func ParseRecord(content []byte) (r Record, found bool) {
 		r = Record{}
 	}
 	r.Scoring = r.Scoring.Migrated()
-	_ = json.Unmarshal(config[hfcache.ImageTokensKey], &r.ImageTokens) // a malformed one counts as missing
-	r.ImageTokens = max(r.ImageTokens, 0)
-	r.ImageMinTokens = pixels.RecordedMinTokens(config)
+	r.ImageTokens = pixels.RecordedTokens(config, hfcache.ImageTokensKey)
+	r.ImageMinTokens = pixels.RecordedTokens(config, pixels.MinTokensKey)
 	r.Videos = pixels.RecordedVideoLimits(config)
 	r.Thinking = chat.RecordedThinking(config)
 	return r, found

@@ -98,12 +98,8 @@ func (in Input) checkPrompts(ctx context.Context) error {
 	if key := InstructionKey; m.Lacks(key) && in.inherits(rowField{Key: key}) {
 		errs = append(errs, m.LackError(key, "--set "+key+"="))
 	}
-	if errs != nil && in.ForLoss {
-		probe := *in.Rows
-		probe.System = "probe" // which a reading of plain text drops
-		if probe.ReadingOf(ctx, probe.Path, probe.Format, true).Settings.System == "" {
-			return nil
-		}
+	if errs != nil && in.ForLoss && isPlainText(ctx, *in.Rows, true) {
+		return nil
 	}
 	return errors.Join(errs...)
 }

@@ -107,10 +107,7 @@ func (in Input) reading(ctx context.Context, run config.Config) data.Reading {
 		return strings.HasPrefix(key, "data.template.")
 	})
 	// A prompt is also read without the columns of the answer's template, which may have been that of whole chats.
-	lacksColumn := func(path string) bool {
-		column, _, _ := strings.Cut(path, ".")
-		return !slices.Contains(r.Columns, column)
-	}
+	lacksColumn := func(path string) bool { return !slices.Contains(r.Columns, topColumn(path)) }
 	if t := &r.Settings.Template; r.Columns != nil && t.Prompt == "" && !in.Trained.Instruction.IsZero() &&
 		slices.ContainsFunc(columns.PathsIn(t.Completion), lacksColumn) {
 		r.Detected, *t = true, rowdecode.Template{Chat: t.Chat}

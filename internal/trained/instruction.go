@@ -59,7 +59,7 @@ func InstructionIn(t rowdecode.Template) rowdecode.Instruction {
 		return i
 	}
 	source := cmp.Or(t.Completion, t.Chosen)
-	if answer, err := columns.Compile(source); err != nil || !answer.UsesFilter(columns.ChatFilter) {
+	if !isChat(source) {
 		return rowdecode.Instruction{}
 	}
 	return instructionOf(source)
@@ -67,15 +67,10 @@ func InstructionIn(t rowdecode.Template) rowdecode.Instruction {
 
 // sharedInstruction returns the instruction that all prompts of s get, from data.instruction or from the templates of all sources.
 func sharedInstruction(s data.Settings) rowdecode.Instruction {
-	inner := InstructionIn(s.Template)
-	for i := range s.Sources {
-		own := InstructionIn(s.OfSource(i).Template)
-		if i == 0 {
-			inner = own
-		} else if own != inner {
-			inner = rowdecode.Instruction{}
-			break
-		}
+	all := s.Datasets()
+	inner := InstructionIn(all[0].Template)
+	if slices.ContainsFunc(all[1:], func(other data.Settings) bool { return InstructionIn(other.Template) != inner }) {
+		inner = rowdecode.Instruction{}
 	}
 	outer := rowdecode.ParseInstruction(s.Instruction)
 	both := rowdecode.Instruction{Separator: cmp.Or(inner.Separator, outer.Separator), LeadsMedia: outer.LeadsMedia}

@@ -182,11 +182,7 @@ func recordOf(s data.Settings) (r Record) {
 	if s.WholeRows {
 		r.WholeRows, r.SequenceLength = true, s.SequenceLength
 	}
-	for i := range max(len(s.Sources), 1) {
-		own := s
-		if len(s.Sources) > 0 {
-			own = s.OfSource(i)
-		}
+	for i, own := range s.Datasets() {
 		if own.Rows == "preference" { // evaluation detects pairs
 			own.Rows = ""
 		}

@@ -126,7 +126,9 @@ func (m Model) inheritPrompts(ctx context.Context, s *Stage, cfg config.Config, 
 		templates = m.sharedTemplates(datasets)
 	}
 	if len(templates) == 0 {
-		datasets = slices.DeleteFunc(datasets, func(d *dataset) bool { return d.isPlainText(ctx) })
+		datasets = slices.DeleteFunc(datasets, func(d *dataset) bool {
+			return d.table == nil || isPlainText(ctx, d.settings, !d.train.Generates())
+		})
 	}
 	if len(datasets) == 0 {
 		return nil
@@ -168,8 +170,9 @@ func (m Model) inheritInstruction(s *Stage, datasets []*dataset) error {
 	case !m.Instruction.IsZero():
 		for _, d := range datasets {
 			if t := d.settings.Template; hasOwnWording(t) && InstructionIn(t).Before != m.Instruction.Before {
+				file := cmp.Or(m.ConfigFile, hfcache.TokenizerConfigFile)
 				return fmt.Errorf("the model was trained with the instruction %.60q (see %s), but the source %s words its prompts otherwise than %s%s",
-					m.Instruction, cmp.Or(m.ConfigFile, hfcache.TokenizerConfigFile), d.settings.Path[0], datasets[lacking].settings.Path[0],
+					m.Instruction, file, d.settings.Path[0], datasets[lacking].settings.Path[0],
 					text.Remedies("to give it to all sources, set "+InstructionKey+" to it",
 						"to give it to some, put it in their template.prompt, and --set "+InstructionKey+"=''"))
 			}

@@ -21,11 +21,7 @@ type dataset struct {
 }
 
 func readDatasets(ctx context.Context, cfg config.Config) (datasets []*dataset) {
-	for i := range max(len(cfg.Data.Sources), 1) {
-		s := cfg.Data
-		if len(s.Sources) > 0 {
-			s = s.OfSource(i)
-		}
+	for _, s := range cfg.Data.Datasets() {
 		table := columns.NewTable(s.RawRows(ctx), func(column string) []string { return s.ClassNames(ctx, column) })
 		datasets = append(datasets, &dataset{s, cfg.Train, table})
 	}
@@ -43,10 +39,9 @@ func (d *dataset) isRendered() bool {
 }
 
 // isPlainText reports whether the rows are documents, which have no prompts.
-func (d *dataset) isPlainText(ctx context.Context) bool {
-	s := d.settings
+func isPlainText(ctx context.Context, s data.Settings, forLoss bool) bool {
 	s.System = "probe" // which a reading of plain text drops
-	return d.table == nil || s.ReadingOf(ctx, s.Path, s.Format, !d.train.Generates()).Settings.System == ""
+	return s.ReadingOf(ctx, s.Path, s.Format, forLoss).Settings.System == ""
 }
 
 func (d *dataset) choosesPrompt() bool {

@@ -160,19 +160,25 @@ func (m *Model) readRunIn(ctx context.Context, dir, base string, stages int) {
 
 // textLeadsMedia reports whether the first user message of a request has images or videos, and begins with that text.
 func textLeadsMedia(request, text string) bool {
+	users := userMessages[[]struct{ Text string }](request)
+	return text != "" && len(users) > 0 && len(users[0]) > 1 && strings.HasPrefix(users[0][0].Text, text)
+}
+
+// userMessages returns the content of each user message of a request. That of another type than T is empty.
+func userMessages[T any](request string) (contents []T) {
 	var row struct {
 		Messages []struct {
 			Role    string
-			Content []struct{ Text string }
+			Content T
 		}
 	}
-	_ = json.Unmarshal([]byte(request), &row) // content that is only text stays empty
+	_ = json.Unmarshal([]byte(request), &row)
 	for _, m := range row.Messages {
 		if m.Role == "user" {
-			return text != "" && len(m.Content) > 1 && strings.HasPrefix(m.Content[0].Text, text)
+			contents = append(contents, m.Content)
 		}
 	}
-	return false
+	return contents
 }
 
 // instructionInRow returns the instruction of a stage's base, if the stage's rows had it already and so needed no
@@ -182,12 +188,8 @@ func instructionInRow(ctx context.Context, base, request string, stages int) row
 	if !store.IsURI(base) {
 		earlier.readRun(ctx, base, stages)
 	}
-	var row struct {
-		Messages []struct{ Role, Content string }
-	}
-	_ = json.Unmarshal([]byte(request), &row) // content that is not text stays empty
-	for _, m := range row.Messages {
-		if m.Role == "user" && earlier.Instruction.Apply(m.Content) == m.Content {
+	for _, content := range userMessages[string](request) {
+		if earlier.Instruction.Apply(content) == content {
 			return earlier.Instruction
 		}
 	}

@@ -3,11 +3,10 @@
 package imagefeed
 
 import (
+	"encoding/json"
 	"fmt"
 	"path/filepath"
 	"slices"
-
-	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
@@ -36,8 +35,11 @@ func Enable(s data.Settings, src model.Source) data.Settings {
 
 // WarnOfLimit logs a warning if the model in dir is an export whose image processor allows fewer tokens than maxTokens.
 func WarnOfLimit(dir string, maxTokens int, log func(string, ...any)) {
-	config, _ := textfile.Read(filepath.Join(dir, hfcache.TokenizerConfigFile)) // a missing file records no limit
-	if p, err := pixels.LoadProcessor(dir); err == nil && p.MaxTokens() < maxTokens && gjson.GetBytes(config, hfcache.ImageTokensKey).Int() > 0 {
+	var config map[string]json.RawMessage
+	content, _ := textfile.Read(filepath.Join(dir, hfcache.TokenizerConfigFile))
+	_ = json.Unmarshal(content, &config) // a missing file records no limit
+	recorded := pixels.RecordedTokens(config, hfcache.ImageTokensKey)
+	if p, err := pixels.LoadProcessor(dir); err == nil && p.MaxTokens() < maxTokens && recorded > 0 {
 		log("warning: the model keeps the limit of %d tokens per image from its training, which is below data.images.max_tokens; "+
 			"to raise it, copy the image processor's files from the original model", p.MaxTokens())
 	}

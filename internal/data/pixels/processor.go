@@ -45,9 +45,9 @@ func (p Processor) WithMinTokens(n int) Processor {
 // MinTokensKey, in tokenizer_config.json, is the data.images.min_tokens that a model was trained with.
 const MinTokensKey = "gofsdp_image_min_tokens"
 
-// RecordedMinTokens returns the value of MinTokensKey, or 0 if it is missing or malformed.
-func RecordedMinTokens(tokenizerConfig map[string]json.RawMessage) (tokens int) {
-	if json.Unmarshal(tokenizerConfig[MinTokensKey], &tokens) != nil {
+// RecordedTokens returns the value of MinTokensKey or hfcache.ImageTokensKey, or 0 if it is missing or malformed.
+func RecordedTokens(tokenizerConfig map[string]json.RawMessage, key string) (tokens int) {
+	if json.Unmarshal(tokenizerConfig[key], &tokens) != nil {
 		return 0
 	}
 	return max(tokens, 0)

@@ -35,7 +35,7 @@ const videoFile, nestedVideoKey = "video_preprocessor_config.json", "video_proce
 func (p Processor) TrainedFiles(
 	read FileReader, dir string, maxTokens int, tokenizerConfig map[string]json.RawMessage,
 ) (map[string][]byte, error) {
-	files, err := p.WithMaxTokens(maxTokens).WithMinTokens(RecordedMinTokens(tokenizerConfig)).FilesWithLimits(read, dir)
+	files, err := p.WithMaxTokens(maxTokens).WithMinTokens(RecordedTokens(tokenizerConfig, MinTokensKey)).FilesWithLimits(read, dir)
 	if l := RecordedVideoLimits(tokenizerConfig); err == nil && l != (VideoLimits{}) {
 		p.limitVideos(files, l)
 	}

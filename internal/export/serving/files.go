@@ -130,11 +130,7 @@ func readModel(ctx context.Context, dir, export string) (m Model, _ error) {
 }
 
 func promptFormats(cfg config.Config) (formats []string) {
-	for i := range max(len(cfg.Data.Sources), 1) {
-		s := cfg.Data
-		if len(s.Sources) > 0 {
-			s = s.OfSource(i)
-		}
+	for _, s := range cfg.Data.Datasets() {
 		format := s.Template.Prompt
 		if i := rowdecode.ParseInstruction(s.Instruction); !i.IsZero() {
 			format = i.Apply(cmp.Or(format, rowdecode.PromptMark))
