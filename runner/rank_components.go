@@ -66,12 +66,13 @@ func (r *preparedRank) components() []component {
 			phase: progress.Training, before: r.computeReference, save: r.saveReference, restore: r.restoreReference,
 		},
 		{ // the base's replies that data.replay trains on
-			phase: progress.Training, before: func(ctx context.Context, _ float64) error { return r.run.PrepareReplay(ctx, r.printLine) },
-			save: r.saveReplay, restore: r.restoreReplay,
+			phase:  progress.Training,
+			before: func(ctx context.Context, _ float64) error { return r.run.Forgetting.PrepareReplay(ctx, r.printLine) },
+			save:   r.saveReplay, restore: r.restoreReplay,
 		},
 		{ // drift
 			phase: progress.Evaluation, before: r.driftBefore, after: r.reportDrift,
-			save:    func(s *savedState) { s.Drift = r.run.DriftReplies() },
+			save:    func(s *savedState) { s.Drift = r.run.Forgetting.DriftState() },
 			restore: func(m *checkpoint.Manifest, _ tensorReader, to *train.Resume) { to.Drift = m.Drift },
 		},
 		{ // sample replies after training; they follow the task, which generates them in its batch

@@ -15,12 +15,12 @@ func (r *preparedRank) driftBefore(ctx context.Context, peakFLOPS float64) error
 		return nil
 	}
 	seconds, _ := r.predictTraining(peakFLOPS)
-	return r.run.DriftBefore(ctx, seconds, r.printLine)
+	return r.run.Forgetting.DriftBefore(ctx, seconds, r.printLine)
 }
 
 // reportDrift fails only if the run is stopped, because the model is already exported.
 func (r *preparedRank) reportDrift(ctx context.Context, sum train.Summary) error {
-	d, err := r.run.MeasureDrift(ctx, sum.Seconds)
+	d, err := r.run.Forgetting.MeasureDrift(ctx, sum.Seconds)
 	switch {
 	case errors.Is(err, context.Canceled):
 		return err

@@ -30,7 +30,7 @@ func (p *resumePoint) skippedReplay(s data.Settings) bool {
 }
 
 func (r *preparedRank) saveReplay(s *savedState) {
-	s.Replay = r.run.ReplayReplies()
+	s.Replay = r.run.Forgetting.ReplayState()
 	s.ReplayWarning = r.rec.Data.ReplayWarning
 }
 

@@ -146,7 +146,7 @@ func trainOnIdleGPUs(t testing.TB, o initconfig.Options, shape model.Config, mea
 			run.Engine.SetImages(imageRecorder{imagefeed.NewSource(run.Data.Images, run.Plan), &r.images})
 		}
 		r.beginPhase()
-		r.must(run.PrepareReplay(ctx, nil))
+		r.must(run.Forgetting.PrepareReplay(ctx, func(string, ...any) {}))
 		r.endPhase("replay", 0)
 		_, err := run.Train(ctx, phaseReporter{r, stepSeconds, passSeconds})
 		r.must(err)

@@ -1,7 +1,6 @@
 package train
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,36 +9,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/train/drift"
 	"github.com/gofsdp/gofsdp/internal/train/forgetting"
 )
-
-// PrepareReplay puts the base's replies into the examples of data.replay. The base is the initial weights without
-// any adapter. A resumed run takes the replies from its checkpoint. It is collective, and Train calls it if the
-// caller has not. log may be nil.
-func (r *Run) PrepareReplay(ctx context.Context, log func(string, ...any)) error {
-	return r.forgetting.PrepareReplay(ctx, orDiscard(log))
-}
-
-// ReplayReplies returns what a checkpoint keeps of PrepareReplay as JSON, or nil if there is nothing.
-func (r *Run) ReplayReplies() []byte { return r.forgetting.ReplayState() }
-
-// DriftBefore answers the prompts of train.drift with the base of PrepareReplay, within a limit that follows from the
-// predicted trainingSeconds. A resumed run takes the replies from its checkpoint. It is collective, and fails only
-// if ctx ends or the engine does. log may be nil.
-func (r *Run) DriftBefore(ctx context.Context, trainingSeconds float64, log func(string, ...any)) error {
-	return r.forgetting.DriftBefore(ctx, trainingSeconds, orDiscard(log))
-}
-
-// DriftReplies returns what a checkpoint keeps of DriftBefore as JSON, or nil if there is nothing.
-func (r *Run) DriftReplies() []byte { return r.forgetting.DriftState() }
-
-// MeasureDrift scores the current weights on the replies of DriftBefore, given the measured trainingSeconds.
-// It is collective, and follows RestoreBest. The result is nil if drift is off or was skipped.
-func (r *Run) MeasureDrift(ctx context.Context, trainingSeconds float64) (*record.Drift, error) {
-	return r.forgetting.MeasureDrift(ctx, trainingSeconds)
-}
 
 // checkGeneralPrompts sets up replay and drift once the data is read.
 func (r *Run) checkGeneralPrompts(log func(string, ...any)) {
@@ -65,7 +37,7 @@ func (r *Run) checkGeneralPrompts(log func(string, ...any)) {
 	}
 	s.Stops = slices.Concat(stops, r.Data.StopTokens())
 	s.NotChat = r.checkChatBase(stops)
-	r.forgetting = forgetting.New(s, log)
+	r.Forgetting = forgetting.New(s, log)
 }
 
 // checkChatBase returns the reason, if any, to doubt that the base can follow a chat template with these stop tokens.
@@ -93,7 +65,7 @@ func (r *Run) checkChatBase(stops []int32) error {
 
 // attachForgetting gives replay and drift the engine.
 func (r *Run) attachForgetting() {
-	t := &r.forgetting
+	t := &r.Forgetting
 	t.Model = forgetting.Model{
 		Generator: decode.NewTextGenerator(r.Engine, r.Data.Tokenizer, t.Stops, decode.Sampler{}).Generator,
 		Reference: forgetting.Reference(r.Model.identity(), r.Plan.Options),

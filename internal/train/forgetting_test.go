@@ -44,12 +44,12 @@ func forgettingWork(t *testing.T) Work {
 func TestReplayGivesEachPromptItsOwnReply(t *testing.T) {
 	noError(t, errors.Join(onRanks(forgettingWork(t), 2, sharded(fsdp.NoShard), func(ctx context.Context, _ func(), r *Run) error {
 		var got map[string][]int32
-		if err := errors.Join(r.PrepareReplay(ctx, nil), json.Unmarshal(r.ReplayReplies(), &got)); err != nil {
+		if err := errors.Join(r.Forgetting.PrepareReplay(ctx, t.Logf), json.Unmarshal(r.Forgetting.ReplayState(), &got)); err != nil {
 			return err
 		}
 		distinct := map[string]bool{}
 		for i, p := range r.Data.ReplayPrompts() {
-			alone, err := r.forgetting.Model.Generator.Run(ctx, []decode.Request{{Prompt: p.IDs, MaxTokens: 3}})
+			alone, err := r.Forgetting.Model.Generator.Run(ctx, []decode.Request{{Prompt: p.IDs, MaxTokens: 3}})
 			if err != nil {
 				return err
 			}
@@ -70,8 +70,8 @@ func TestDriftEndsAtItsTimeLimit(t *testing.T) {
 	r := openOn(t, forgettingWork(t), cpuDevice(t))
 	synctest.Test(t, func(t *testing.T) {
 		ctx := progress.With(t.Context(), func() { time.Sleep(20 * time.Second) }) // in each forward pass
-		noError(t, r.DriftBefore(ctx, 0, nil))
-		if d, err := r.MeasureDrift(ctx, 0); !errors.Is(err, forgetting.ErrNoTime) {
+		noError(t, r.Forgetting.DriftBefore(ctx, 0, t.Logf))
+		if d, err := r.Forgetting.MeasureDrift(ctx, 0); !errors.Is(err, forgetting.ErrNoTime) {
 			t.Errorf("got %+v and %v, want too few answers", d, err)
 		}
 	})
@@ -82,7 +82,7 @@ func TestHalfOfTheProbesAskForThinking(t *testing.T) {
 	noError(t, err)
 	defer r.Close()
 	thinking := 0
-	for _, p := range r.forgetting.Probes {
+	for _, p := range r.Forgetting.Probes {
 		want := "off" + p.Message
 		if p.Thinking {
 			want = "on" + p.Message
@@ -102,7 +102,7 @@ func TestContinuedAdapterIsOffForGeneralPrompts(t *testing.T) {
 	w := forgettingWork(t)
 	w.Train.LoRA = LoRA{Rank: 2}
 	first := openOn(t, w, cpuDevice(t))
-	noError(t, first.PrepareReplay(t.Context(), nil))
+	noError(t, first.Forgetting.PrepareReplay(t.Context(), t.Logf))
 
 	// The adapter has large updates, a token row that most prompts use, and its own final norm.
 	spec := *first.Plan.Adapter
@@ -127,13 +127,13 @@ func TestContinuedAdapterIsOffForGeneralPrompts(t *testing.T) {
 
 	for _, strategy := range []fsdp.Strategy{fsdp.FullShard, fsdp.Pipeline} {
 		noError(t, errors.Join(onRanks(w, 2, sharded(strategy), func(ctx context.Context, _ func(), r *Run) error {
-			if err := errors.Join(r.PrepareReplay(ctx, nil), r.DriftBefore(ctx, 1e6, nil)); err != nil {
+			if err := errors.Join(r.Forgetting.PrepareReplay(ctx, t.Logf), r.Forgetting.DriftBefore(ctx, 1e6, t.Logf)); err != nil {
 				return err
 			}
-			if !slices.Equal(r.ReplayReplies(), first.ReplayReplies()) {
+			if !slices.Equal(r.Forgetting.ReplayState(), first.Forgetting.ReplayState()) {
 				t.Errorf("%s: replay has other replies than the base's", strategy)
 			}
-			d, err := r.MeasureDrift(ctx, 1e6)
+			d, err := r.Forgetting.MeasureDrift(ctx, 1e6)
 			if err != nil || d.PerToken.Mean < 0.1 || d.Reference.Name != base {
 				return fmt.Errorf("%s: got %+v and %v, want the adapter's drift from %s", strategy, d, err, base)
 			}

@@ -14,7 +14,7 @@ type Resume struct {
 	Best       []byte  // from Run.Best
 	// BaseReplies is from Run.BaseReplies.
 	BaseReplies []byte
-	// Drift and Replay are from Run.DriftReplies and Run.ReplayReplies.
+	// Drift and Replay are from DriftState and ReplayState of Run.Forgetting.
 	Drift, Replay []byte
 	// Read fills dst with a parameter's saved state, starting at element first.
 	Read func(s fsdp.State, param string, first int, dst []float32) error

@@ -113,6 +113,9 @@ type Run struct {
 	// AfterStep, if set, is called between steps, after any evaluation. All ranks call it
 	// at the same steps, so it may be collective.
 	AfterStep func(Summary) error
+	// Forgetting does replay and drift on the base, which is the initial weights without any adapter. It needs a started run.
+	// Train calls its PrepareReplay if the caller has not, and its MeasureDrift follows RestoreBest.
+	Forgetting forgetting.Tracker
 	// RewardConventions is record.GRPO.Conventions. OpenRewards sets it.
 	RewardConventions map[string]string
 	// WritesHiddenTokens is set once sampled replies have had tokens that servers hide. A checkpoint reads it in the background.
@@ -127,12 +130,11 @@ type Run struct {
 	images *imagefeed.Source     // set by Start if the plan has images
 	videos *imagefeed.VideoWatch // nil without videos
 
-	thinking   thinkingMode
-	task       taskEvaluation
-	samples    sampleSet
-	forgetting forgetting.Tracker
-	grader     *grpo.Grader // nil unless the objective uses rewards
-	reference  *reference   // nil unless it reads preference pairs
+	thinking  thinkingMode
+	task      taskEvaluation
+	samples   sampleSet
+	grader    *grpo.Grader // nil unless the objective uses rewards
+	reference *reference   // nil unless it reads preference pairs
 
 	trainer trainer // set by Start
 	best    bestStep
@@ -204,7 +206,7 @@ func (r *Run) Close() error {
 func (r *Run) Train(ctx context.Context, report Reporter) (Summary, error) {
 	err := r.ComputeReference(ctx, nil)
 	if err == nil {
-		err = r.PrepareReplay(ctx, nil)
+		err = r.Forgetting.PrepareReplay(ctx, orDiscard(nil))
 	}
 	if errors.Is(err, context.Canceled) {
 		return Summary{Interrupted: true}, nil
@@ -280,7 +282,7 @@ func (r *Run) Describe(rec *record.Run) {
 		IncompleteRows: d.Stats.Incomplete, MarkedWrongRows: d.Stats.MarkedWrong, EnableThinking: string(r.thinking.trained()),
 		LeakedHeldOutRows: d.Stats.LeakedHeldOut, TaskRows: d.Stats.TaskRows, LeakedTaskRows: d.Stats.LeakedTask,
 	}
-	r.forgetting.Describe(rec)
+	r.Forgetting.Describe(rec)
 	rec.Data.Serving.Request = r.grader.EpisodeRequest()
 	rec.Data.Serving.Agent = r.grader.Agent()
 	if p := d.Prompts; p != nil {
