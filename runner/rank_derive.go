@@ -13,63 +13,48 @@ import (
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
-// chooseDefaults gives the omitted keys the values that init would choose, in the rank's configuration and
-// in work. Rank 0 reads the data for all ranks, and reports the values to the launcher.
-func (r *registeredRank) chooseDefaults(ctx context.Context, work *train.Work) (derive.Open, error) {
-	open := r.spec.Open
+// deriveSettings fills in the omitted keys, in the rank's configuration and in work. Rank 0 reads the data for all
+// ranks, and reports the values to the launcher. The result is zero if the steps were not sized from the data.
+func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, memory autoplan.Memory) (stepsize.Choice, error) {
 	if len(r.spec.Kept) > 0 && r.start.Attempt == 0 {
 		r.printf("omitted keys keep the checkpoint's %s\n", defaults.Describe(r.spec.Kept))
 	}
-	if !open.HasChoices() {
-		return open, nil
-	}
-	choice, err := r.broadcast("defaults", func() (defaults.Choice, error) {
-		local, err := r.prefetch.localInputs(*r.cfg)
-		if err != nil {
-			return defaults.Choice{}, err
-		}
-		return open.Choose(ctx, *r.cfg, local, r.logf)
+	derived, err := derive.Resolve(ctx, derive.Request{
+		Config: *r.cfg, Open: r.spec.Open, GPU: r.choice.GPUs != nil, Saved: r.spec.Resume.Settings,
+		Local:   func() (config.Config, error) { return r.prefetch.localInputs(*r.cfg) },
+		Problem: func(cfg config.Config) (autoplan.Problem, error) { return r.newProblem(ctx, cfg, *work, memory) },
+		Share:   r.broadcast[derive.Reading], Log: r.logf,
 	})
+	r.printDerived(derived, work.Resuming)
+	if !derived.Values.IsZero() { // also after an error, for the record of the failed run
+		err = cmp.Or(err, r.send(event{Derived: derived.Values}))
+	}
 	if err != nil {
-		return open, err
+		return derived.Choice, err
 	}
-	if len(choice.Values) > 0 {
-		r.printf("derived %s\n", defaults.Describe(choice.Values))
+	r.cfg = &derived.Config
+	work.Data, work.Train = r.spec.Resume.dataSettings(r.cfg), r.cfg.Train
+	if warning := stepsize.MaxLengthWarning(*r.cfg); warning != "" {
+		r.printf("warning: %s\n", warning)
 	}
-	for _, note := range choice.Notes {
-		r.printf("note: %s\n", note)
+	if t := r.cfg.Train; t.ExamplesPerStep > 0 || t.MaxExamplesPerStep > 0 {
+		r.warnOfPaddedSteps()
 	}
-	cfg, open := open.WithDefaults(*r.cfg, choice)
-	r.cfg = &cfg
-	chosen := config.Config{Data: work.Data, Train: work.Train}.With(choice.Values)
-	work.Data, work.Train = chosen.Data, chosen.Train
-	return open, r.send(event{Derived: derive.Values{Defaults: &choice}})
+	return derived.Choice, nil
 }
 
-// deriveSettings fills in the omitted keys, the data types and the keys that train.examples_per_step leaves
-// to the run, as chooseDefaults does. The result is zero if it did not size the steps from the data.
-func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, memory autoplan.Memory) (stepsize.Choice, error) {
-	open, err := r.chooseDefaults(ctx, work)
-	if err != nil {
-		return stepsize.Choice{}, err
+func (r *rank) printDerived(derived derive.Result, resuming bool) {
+	chosen := derived.Defaults()
+	if len(chosen.Values) > 0 {
+		r.printf("derived %s\n", defaults.Describe(chosen.Values))
 	}
-	sizesSteps := r.cfg.Train.ExamplesPerStep > 0
-	if sizesSteps && r.cfg.Train.MaxExamplesPerStep != r.cfg.Train.ExamplesPerStep &&
-		r.spec.Open.Given[stepsize.Key].Name != "" && !open.Omitted.Has(stepsize.BatchKey) && !work.Resuming && r.start.Attempt == 0 {
+	for _, note := range chosen.Notes {
+		r.printf("note: %s\n", note)
+	}
+	if t := derived.Config.Train; t.ExamplesPerStep > 0 && t.MaxExamplesPerStep != t.ExamplesPerStep &&
+		r.spec.Open.Given[stepsize.Key].Name != "" && !derived.Open.Omitted.Has(stepsize.BatchKey) && !resuming && r.start.Attempt == 0 {
 		r.printf("note: train.batch is set, so train.examples_per_step does not size the steps\n")
 	}
-	derived, err := derive.Settings(derive.Request{
-		Config: *r.cfg, Open: open, GPU: r.choice.GPUs != nil, Saved: r.spec.Resume.Settings,
-		Choose: func(cfg config.Config, omitted stepsize.Keys) (stepsize.Choice, error) {
-			var own stepsize.Choice
-			choice, err := r.broadcast("step size", func() (_ stepsize.Choice, err error) {
-				own, err = r.chooseStepSize(ctx, cfg, omitted, *work, memory)
-				return own, err
-			})
-			choice.Lengths = own.Lengths
-			return choice, err
-		},
-	})
 	if len(derived.Kept) > 0 {
 		r.printf("examples_per_step keeps the checkpoint's %v\n", derived.Kept)
 	}
@@ -79,35 +64,6 @@ func (r *registeredRank) deriveSettings(ctx context.Context, work *train.Work, m
 	if note := derived.Choice.Note; note != "" {
 		r.printf("note: %s\n", note)
 	}
-	if !derived.Values.IsZero() { // also after an error, for the record of the failed run
-		err = cmp.Or(err, r.send(event{Derived: derived.Values}))
-	}
-	if err != nil {
-		return derived.Choice, err
-	}
-	r.cfg = &derived.Config
-	work.Train, work.Data.SequenceLength = r.cfg.Train, r.cfg.Data.SequenceLength
-	if warning := stepsize.MaxLengthWarning(*r.cfg); warning != "" {
-		r.printf("warning: %s\n", warning)
-	}
-	if sizesSteps || r.cfg.Train.MaxExamplesPerStep > 0 {
-		r.warnOfPaddedSteps()
-	}
-	return derived.Choice, nil
-}
-
-func (r *registeredRank) chooseStepSize(
-	ctx context.Context, cfg config.Config, omitted stepsize.Keys, work train.Work, memory autoplan.Memory,
-) (stepsize.Choice, error) {
-	problem, err := r.newProblem(ctx, cfg, work, memory)
-	if err != nil {
-		return stepsize.Choice{}, err
-	}
-	local, err := r.prefetch.localInputs(cfg)
-	if err != nil {
-		return stepsize.Choice{}, err
-	}
-	return stepsize.Read(ctx, problem, omitted, local, r.logf)
 }
 
 func (r *rank) warnOfPaddedSteps() {

@@ -53,7 +53,7 @@ func (c *inspectCommand) Run(a *app) error {
 		return exit.User(err)
 	}
 	log := func(format string, args ...any) { a.printf("%s\n", text.Safef(format, args...)) }
-	local, chosen, choice, err := derive.Preview(a.ctx, written, b.Sources(), *cfg, log)
+	local, derived, err := derive.Preview(a.ctx, written, b.Sources(), *cfg, log)
 	if err != nil {
 		return cmp.Or(a.ctx.Err(), exit.User(err))
 	}
@@ -61,10 +61,10 @@ func (c *inspectCommand) Run(a *app) error {
 	if cfg.Data, err = cfg.Train.DataSettings(cfg.Data); err != nil {
 		return exit.User(err)
 	}
-	if len(chosen.Values) > 0 {
+	if chosen := derived.Defaults(); len(chosen.Values) > 0 {
 		log("the run derives %s", defaults.Describe(chosen.Values))
 	}
-	if choice.Values != nil {
+	if choice := derived.Choice; choice.Values != nil {
 		log("on %s with enough memory, examples_per_step chooses %v", text.Count(cfg.Scaling.Workers, "rank"), choice)
 	}
 	work := train.Work{Model: cfg.Model, Data: imagefeed.Enable(cfg.Data, src), Train: cfg.Train}

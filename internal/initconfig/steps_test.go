@@ -22,9 +22,9 @@ func resolve(t *testing.T, cfg config.Config, ranks int) (config.Config, stepsiz
 	t.Helper()
 	sized := cfg
 	sized.Scaling.Workers = ranks
-	_, _, choice, err := derive.Preview(t.Context(), sized, nil, sized, nil)
+	_, derived, err := derive.Preview(t.Context(), sized, nil, sized, nil)
 	must(t, err)
-	return choice.Values.Apply(cfg), choice
+	return derived.Choice.Values.Apply(cfg), derived.Choice
 }
 
 func withSystem(prompt string) string {

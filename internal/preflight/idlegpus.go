@@ -39,7 +39,7 @@ func (r *Report) offerIdleGPUs(ctx context.Context) {
 	if all.setTarget(nil, 0) != nil {
 		return
 	}
-	_, err := all.planJob(ctx, all.deriveFromFiles, predict.Search.Best)
+	_, err := all.planJob(ctx, predict.Search.Best)
 	flags := fmt.Sprint("--ranks ", ranks)
 	if err == nil {
 		r.moreGPUs = fmt.Sprintf("On %d of this machine's GPUs it would fit, in %s per GPU: %s", ranks, text.Bytes(all.budgets[0].need), flags)

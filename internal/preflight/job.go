@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/layout"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
+	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
 	"github.com/gofsdp/gofsdp/internal/preflight/jobtime"
@@ -36,7 +37,7 @@ func EstimateJob(
 	}
 	r.OnCluster(o)
 	r.upload = workload.UploadBytes(files, o)
-	job, err := r.clusterJob(ctx, r.deriveFromFiles, predict.Search.Best)
+	job, err := r.clusterJob(ctx, predict.Search.Best)
 	if errors.As(err, new(ShortageError)) {
 		r.findRemedies()
 		err = r.Err()
@@ -54,22 +55,21 @@ func EstimateJob(
 // model and the data. If the run does not fit, it returns the smallest job with the error.
 // Both report a long search to the progress log of ctx.
 func RoughJob(
-	ctx context.Context, cfg config.Config, sources map[string]config.Source, src model.Source, v autoplan.Volume, derive Deriver,
+	ctx context.Context, cfg config.Config, sources map[string]config.Source, src model.Source, v autoplan.Volume, size derive.Sizer,
 ) (jobtime.Job, error) {
 	r := newReport(cfg, sources, src, predict.NewBuilder(ctx, progress.Log(ctx, nil)))
+	r.sizer = size
 	r.problem.Images = v.Images
 	r.problem.Quick = true
-	r.problem.Volume = func() autoplan.Volume { return r.derived.Resize(v) }
+	r.problem.Volume = func() autoplan.Volume { return r.derived.Choice.Resize(v) }
 	r.OnCluster(deploy.Options{})
-	return r.clusterJob(ctx, derive, predict.Search.Rough)
+	return r.clusterJob(ctx, predict.Search.Rough)
 }
 
 // OnCluster makes the report describe a RayJob with these options.
 func (r *Report) OnCluster(o deploy.Options) { r.cluster = &o }
 
-func (r *Report) clusterJob(
-	ctx context.Context, derive Deriver, choose func(predict.Search) (predict.Candidate, error),
-) (job jobtime.Job, err error) {
+func (r *Report) clusterJob(ctx context.Context, choose func(predict.Search) (predict.Candidate, error)) (job jobtime.Job, err error) {
 	profile, err := workload.Profile(r.cfg.Scaling, *r.cluster)
 	if err != nil {
 		return job, err
@@ -77,14 +77,12 @@ func (r *Report) clusterJob(
 	if err := r.setTarget(&profile, 0); err != nil {
 		return job, err
 	}
-	return r.planJob(ctx, derive, choose)
+	return r.planJob(ctx, choose)
 }
 
 // planJob derives the settings and chooses a plan. It follows setTarget.
-func (r *Report) planJob(
-	ctx context.Context, derive Deriver, choose func(predict.Search) (predict.Candidate, error),
-) (job jobtime.Job, err error) {
-	if err := r.deriveSettings(ctx, derive); err != nil {
+func (r *Report) planJob(ctx context.Context, choose func(predict.Search) (predict.Candidate, error)) (job jobtime.Job, err error) {
+	if err := r.deriveSettings(ctx); err != nil {
 		return job, err
 	}
 	search, err := r.problem.Search()

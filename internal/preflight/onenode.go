@@ -62,7 +62,7 @@ func (r *Report) jobOnOneNode(ctx context.Context) (jobtime.Job, error) {
 	if err := one.setTarget(&r.problem.Hardware, r.budgets[0].limit); err != nil {
 		return jobtime.Job{}, err
 	}
-	return one.planJob(ctx, one.deriveFromFiles, predict.Search.Rough)
+	return one.planJob(ctx, predict.Search.Rough)
 }
 
 // onOneNode returns a report of the written configuration with that many ranks on one node. It has no target or plan yet.
@@ -77,10 +77,10 @@ func (r *Report) onOneNode(ranks int) *Report {
 	one.local.Data.SequenceLength = r.written.Data.SequenceLength
 	one.problem.Volume = func() autoplan.Volume {
 		v := r.problem.Volume()
-		if one.derived.Steps > 0 {
-			v.Lengths = one.derived.Lengths
+		if one.derived.Choice.Steps > 0 {
+			v.Lengths = one.derived.Choice.Lengths
 		}
-		return one.derived.Resize(v)
+		return one.derived.Choice.Resize(v)
 	}
 	return &one
 }

@@ -23,11 +23,9 @@ import (
 	"github.com/gofsdp/gofsdp/internal/decode"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
-	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
-	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
 	"github.com/gofsdp/gofsdp/internal/preflight/jobtime"
 	"github.com/gofsdp/gofsdp/internal/preflight/workload"
@@ -64,11 +62,10 @@ type Report struct {
 	remedy       string        // then the end of the error; see findRemedies
 	moreGPUs     string        // then the first advice; see offerIdleGPUs
 
-	open     derive.Open
-	defaults defaults.Choice     // of open.Defaults; zero if the data was not read
-	derived  stepsize.Choice     // of open.Omitted; zero if the data was not read
-	kept     stepsize.Values     // of open.Omitted, from resumed
-	resumed  checkpoint.Manifest // zero for a new run
+	open    derive.Open
+	derived derive.Result
+	sizer   derive.Sizer        // if set, the data is not read
+	resumed checkpoint.Manifest // zero for a new run
 
 	problem     autoplan.Problem
 	chosen      predict.Candidate // plan, with its prediction
@@ -129,13 +126,13 @@ func New(
 		r.OnCluster(deploy.Options{})
 		r.upload = workload.LocalFiles(cfg, deploy.Options{}, nil).LargeBytes()
 	}
-	r.noteLocalGPUs()
 	r.resumed = resumed
+	if err := r.deriveSettings(ctx); err != nil {
+		return nil, cmp.Or(ctx.Err(), exit.User(err))
+	}
+	r.noteLocalGPUs()
 	if note != "" {
 		r.notes = append(r.notes, note)
-	}
-	if err := r.deriveSettings(ctx, r.deriveFromFiles); err != nil {
-		return nil, cmp.Or(ctx.Err(), exit.User(err))
 	}
 	r.problem = r.problem.Resumed(r.resumed.Auto)
 	if err := r.choosePlan(); err != nil {
@@ -182,21 +179,12 @@ func open(
 	onHub, err := inputs.HubDatasets(ctx, cfg)
 	r.hubListed = err == nil // the run reports the error
 	r.onS3, r.hubBytes = onS3, workload.DataBytes(onHub)
-	if err := r.chooseDefaults(ctx); err != nil {
-		return nil, cmp.Or(ctx.Err(), exit.User(err))
-	}
 	r.problem.Volume = sync.OnceValue(func() autoplan.Volume { return r.readVolume(ctx) })
-	if imagefeed.Supports(src) {
-		// Volume keeps its first result, so it must not be called before the batch is derived.
-		r.problem.Images = cmp.Or(r.readVolume(ctx).Images, imagefeed.Assume(src, cfg.Data, cfg.Train.TrainsVision()))
-	} else if src.Dir == "" {
-		r.problem.Images = imagefeed.Assume(src, cfg.Data, cfg.Train.TrainsVision())
-	}
 	return r, nil
 }
 
 func newReport(cfg config.Config, sources map[string]config.Source, src model.Source, builder *predict.Builder) *Report {
-	r := &Report{name: cfg.Model, source: src, written: cfg, local: cfg, open: derive.FindOpen(cfg, sources)}
+	r := &Report{name: cfg.Model, source: src, local: cfg, open: derive.FindOpen(cfg, sources)}
 	r.defaultSize = sources["scaling.num_workers"] == config.Source{} && sources["scaling.nodes"] == config.Source{}
 	r.problem = autoplan.Problem{Config: cfg, Free: r.open.Free, Model: src.Config, Builder: builder}
 	r.cfg = &r.problem.Config

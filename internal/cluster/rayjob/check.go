@@ -188,7 +188,7 @@ func checkData(ctx context.Context, cfg *config.Config, sources map[string]confi
 	if err := fetch.Data(ctx, &local.Data, &local.Train.Task.Path, nil); err != nil {
 		return cmp.Or(ctx.Err(), fmt.Errorf("%w; %s", err, skipChecksFix))
 	}
-	local, _, choice, err := derive.Preview(ctx, *cfg, sources, local, nil)
+	local, derived, err := derive.Preview(ctx, *cfg, sources, local, nil)
 	if err != nil {
 		return cmp.Or(ctx.Err(), exit.User(explainLocalCache(err)))
 	}
@@ -202,7 +202,7 @@ func checkData(ctx context.Context, cfg *config.Config, sources map[string]confi
 	if err != nil {
 		return cmp.Or(ctx.Err(), exit.User(explainLocalCache(err)))
 	}
-	note := choice.Note
+	note := derived.Choice.Note
 	if !sample.ScaleOf(ctx).Sampled() && local.Train.Steps != math.MaxInt32 {
 		note = cmp.Or(note, autoplan.MeasureSize(local.Train, run.Data, sample.Scale{}, run.Steps()).PackingNote())
 	}

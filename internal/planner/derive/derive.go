@@ -1,20 +1,16 @@
-// Package derive owns the settings that a configuration leaves to its run. An omitted key takes the
-// checkpoint's value (Open.Keep), or else the one that init would choose (Open.Choose), which for a later stage
-// may be that of the model's training. Settings then derives the
-// data types that are auto and the keys of train.examples_per_step, and package autoplan searches for
-// those of strategy: auto. The runner, plan and deploy all follow this order. File records the values.
+// Package derive owns the settings that a configuration leaves to its run. An omitted key takes the checkpoint's value
+// (Open.Keep), or else the one that Resolve derives, which for a later stage may be that of the model's training.
+// Package autoplan then searches for the keys of strategy: auto. File records the values.
 package derive
 
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
@@ -62,8 +58,8 @@ func (o Open) WithKept(cfg config.Config, kept map[string]string) (config.Config
 	return cfg, findOpen(cfg, o.givenWith(kept, "the checkpoint"), o.Complete)
 }
 
-// Choose returns the values that init would give to o.Inherits and o.Defaults. local is cfg with the model
-// and all paths on this machine; the weights are not needed. log, which may be nil, gets only progress.
+// Choose is the first step of Resolve. It returns the values that init would give to o.Inherits and o.Defaults.
+// local and log are as in Request.
 func (o Open) Choose(ctx context.Context, cfg, local config.Config, log func(string, ...any)) (defaults.Choice, error) {
 	ctx = progress.WithLog(ctx, log)
 	var stage trained.Stage
@@ -123,36 +119,6 @@ func (o Open) givenWith(values map[string]string, origin string) map[string]conf
 	return given
 }
 
-// Preview returns local with the values that a new run would derive in unlimited memory, and those values.
-// Its arguments are as for FindOpen and Open.Choose.
-func Preview(
-	ctx context.Context, cfg config.Config, sources map[string]config.Source, local config.Config, log func(string, ...any),
-) (_ config.Config, chosen defaults.Choice, steps stepsize.Choice, err error) {
-	open := FindOpen(cfg, sources)
-	if chosen, err = open.Choose(ctx, cfg, local, log); err != nil {
-		return local, chosen, steps, err
-	}
-	cfg, open = open.WithDefaults(cfg, chosen)
-	local = local.With(chosen.Values)
-	if len(open.Omitted) > 0 {
-		steps, err = stepsize.Read(ctx, autoplan.Problem{Config: cfg}, open.Omitted, local, log)
-	}
-	return steps.Values.Apply(local), chosen, steps, err
-}
-
-// Request is a configuration with what its caller knows about the run.
-type Request struct {
-	Config config.Config
-	Open   Open
-	GPU    bool
-	// Saved holds the settings of the checkpoint that the run resumes, or is nil. They take
-	// precedence, except as run.checkpoint.allow_changes says.
-	Saved map[string]string
-	// Choose derives the omitted keys from the data. cfg has all other derived values. If Choose
-	// is nil or its choice has no values, the data is not available and the largest step is assumed.
-	Choose func(cfg config.Config, omitted stepsize.Keys) (stepsize.Choice, error)
-}
-
 // Values are the derived values that a run records and keeps when it restarts.
 type Values struct {
 	Precision, ReduceDType string           `json:",omitempty"` // "" unless the configuration has auto
@@ -173,74 +139,6 @@ func (v Values) Set(cfg *config.Config) {
 	sized, sharding := v.Steps.Apply(*cfg), &cfg.Scaling.Sharding
 	cfg.Train, cfg.Data.SequenceLength = sized.Train, sized.Data.SequenceLength
 	cfg.Train.Precision, sharding.ReduceDType = cmp.Or(v.Precision, cfg.Train.Precision), cmp.Or(v.ReduceDType, sharding.ReduceDType)
-}
-
-// Result is the outcome of Settings.
-type Result struct {
-	Config config.Config // only Open.Free remains to be chosen
-	Values Values
-	Kept   stepsize.Values // the part of Values.Steps that comes from the checkpoint
-	Choice stepsize.Choice // zero if the data was not read
-}
-
-// Settings derives the data types, and then the step size, whose memory depends on them. Keys that
-// remain in Open.Defaults, because the data was not read, get stand-ins. The errors
-// of Choose are returned as they are. After an error, the result has what was known until then.
-func Settings(r Request) (out Result, err error) {
-	mayChange := func(key string) bool { return MayChange(&r.Config, key) }
-	types, err := keptTypes(r.Saved, mayChange)
-	if err != nil {
-		return out, exit.User(err)
-	}
-	out.Config = autoplan.Resolve(r.Config.Assume(r.Open.Defaults), r.GPU, types)
-	out.Config.Train.DropsLastBatch = DropsLastBatch(r.Saved)
-	if precision := out.Config.Train.Precision; precision != r.Config.Train.Precision {
-		out.Values.Precision = precision
-	}
-	if reduce := out.Config.Scaling.Sharding.ReduceDType; reduce != r.Config.Scaling.Sharding.ReduceDType {
-		out.Values.ReduceDType = reduce
-	}
-	if r.Config.Train.ExamplesPerStep == 0 {
-		return out, nil
-	}
-
-	out.Kept = r.Open.Omitted.Kept(out.Config, r.Saved, mayChange)
-	cfg, omitted := out.Kept.Apply(out.Config), r.Open.Omitted.Without(out.Kept)
-	var choice stepsize.Choice
-	if len(omitted) == 0 {
-		err = exit.User(stepsize.Check(cfg))
-	} else if r.Choose != nil {
-		choice, err = r.Choose(cfg, omitted)
-	}
-	if err != nil {
-		return out, err
-	}
-	steps := maps.Clone(choice.Values)
-	if steps == nil {
-		steps = omitted.Assume(cfg)
-	}
-	maps.Copy(steps, out.Kept)
-	out.Config = steps.Apply(out.Config)
-	out.Values.Steps = steps
-	out.Choice = choice
-	return out, nil
-}
-
-// keptTypes returns the saved data types that may not change, by key.
-func keptTypes(saved map[string]string, mayChange func(string) bool) (map[string]string, error) {
-	kept := map[string]string{}
-	for _, key := range []string{autoplan.PrecisionKey, autoplan.ReduceKey} {
-		if saved[key] == "" || mayChange(key) {
-			continue
-		}
-		b := config.Bind(new(config.Config))
-		b.Set(key + "=" + saved[key])
-		if b.Sources()[key] == (config.Source{}) {
-			return nil, fmt.Errorf("%s: the checkpoint has the invalid value %q; list the key in run.checkpoint.allow_changes, or start a new run", key, saved[key])
-		}
-		kept[key] = saved[key]
-	}
-	return kept, nil
 }
 
 // MayChange reports whether run.checkpoint.allow_changes lets a key differ from the checkpoint's.

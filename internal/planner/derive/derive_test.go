@@ -1,6 +1,7 @@
 package derive
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"reflect"
@@ -9,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
@@ -37,8 +39,8 @@ func load(t *testing.T, yaml string, settings ...string) (Request, *File) {
 		t.Fatalf("%v in:\n%s", err, yaml)
 	}
 	r := Request{Config: cfg, Open: FindOpen(cfg, b.Sources()), GPU: true}
-	r.Choose = func(cfg config.Config, omitted stepsize.Keys) (stepsize.Choice, error) {
-		if cfg.Train.Precision == "auto" {
+	r.Size = func(_ context.Context, p autoplan.Problem, omitted stepsize.Keys) (stepsize.Choice, error) {
+		if p.Config.Train.Precision == "auto" {
 			t.Error("the steps are sized before the precision is known")
 		}
 		return stepsize.Choice{Values: omitted.Select(chosen), Steps: 35}, nil
@@ -46,7 +48,7 @@ func load(t *testing.T, yaml string, settings ...string) (Request, *File) {
 	return r, NewFile(cfg, b.Sources(), r.Open)
 }
 
-func TestSettingsKeepSavedValuesUnlessTheyMayChange(t *testing.T) {
+func TestResolveKeepsSavedValuesUnlessTheyMayChange(t *testing.T) {
 	const allow = "run.checkpoint.allow_changes="
 	for _, c := range []struct {
 		saved     map[string]string
@@ -61,7 +63,7 @@ func TestSettingsKeepSavedValuesUnlessTheyMayChange(t *testing.T) {
 	} {
 		r, _ := load(t, testYAML, strings.Fields(c.set)...)
 		r.Saved = c.saved
-		out, err := Settings(r)
+		out, err := Resolve(t.Context(), r)
 		v := out.Values
 		if got := v.Precision + " " + v.ReduceDType + " " + v.Steps.String(); err != nil || got != c.want {
 			t.Errorf("%q: got %s (%v), want %s", c.set, got, err, c.want)
@@ -91,20 +93,20 @@ func TestKeepRestoresLists(t *testing.T) {
 	}
 }
 
-func TestSettingsAssumeLargestStepWithoutData(t *testing.T) {
+func TestResolveAssumesLargestStepWithoutData(t *testing.T) {
 	r, _ := load(t, testYAML)
-	r.Choose = nil
-	if out, err := Settings(r); err != nil || out.Config.Train.Batch != 8 || out.Choice.Values != nil {
+	r.Size = nil
+	if out, err := Resolve(t.Context(), r); err != nil || out.Config.Train.Batch != 8 || out.Choice.Values != nil {
 		t.Errorf("got a batch of %d, %+v and %v; want 8 for 6 examples on 4 ranks", out.Config.Train.Batch, out.Choice, err)
 	}
 }
 
-func TestSettingsReturnTypesWithErrorOfChoose(t *testing.T) {
+func TestResolveReturnsTypesWithErrorOfSize(t *testing.T) {
 	r, _ := load(t, testYAML)
-	r.Choose = func(config.Config, stepsize.Keys) (stepsize.Choice, error) {
+	r.Size = func(context.Context, autoplan.Problem, stepsize.Keys) (stepsize.Choice, error) {
 		return stepsize.Choice{Values: chosen}, stepsize.ErrPlainText
 	}
-	if out, err := Settings(r); !errors.Is(err, stepsize.ErrPlainText) || out.Values.Precision != "bf16" || out.Values.Steps != nil {
+	if out, err := Resolve(t.Context(), r); !errors.Is(err, stepsize.ErrPlainText) || out.Values.Precision != "bf16" || out.Values.Steps != nil {
 		t.Errorf("got %+v and %v", out.Values, err)
 	}
 }
@@ -116,7 +118,7 @@ func TestFileKeepsOpenAndDerivedKeys(t *testing.T) {
 		!slices.Equal(again.Open.Omitted, want) || again.Open.Free != r.Open.Free || again.Open.Unset != r.Open.Unset {
 		t.Errorf("%+v is open, and after reloading %+v", r.Open, again.Open)
 	}
-	out, err := Settings(r)
+	out, err := Resolve(t.Context(), r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +145,7 @@ func TestSavedValuesCannotAddKeys(t *testing.T) {
 		r, file := load(t, testYAML)
 		r.Saved = maps.Clone(saved)
 		r.Saved[key] = value + extra
-		out, err := Settings(r)
+		out, err := Resolve(t.Context(), r)
 		isType := value == "f32"
 		if isType != (err != nil) || isType && !strings.Contains(err.Error(), key+": the checkpoint has the invalid value") {
 			t.Errorf("%s: got the error %v", key, err)

@@ -128,7 +128,7 @@ func DropsLastBatch(saved map[string]string) bool {
 }
 
 // Keep returns the values that the keys which cfg leaves out take from a checkpoint's settings. It
-// excludes those of run.checkpoint.allow_changes, the names of files, new tokens, and the keys that Settings keeps.
+// excludes those of run.checkpoint.allow_changes, the names of files, new tokens, and the keys that Resolve keeps.
 func (o Open) Keep(cfg config.Config, saved map[string]string) map[string]string {
 	if saved == nil {
 		return nil

@@ -40,8 +40,7 @@ func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool)
 	if !known || cfg.Train.Infers() || err != nil || s.Layout().Over(s.Workers, &o) != nil {
 		return ""
 	}
-	open := derive.FindOpen(cfg, sources)
-	derived, err := derive.Settings(derive.Request{Config: cfg, Open: open, GPU: gpu})
+	derived, err := derive.Assume(cfg, sources, gpu)
 	if err != nil {
 		return ""
 	}
@@ -55,5 +54,5 @@ func SpeedWarning(cfg config.Config, sources map[string]config.Source, gpu bool)
 	} else {
 		p.Memory.Host = profile.Memory / int64(s.Workers/s.Nodes)
 	}
-	return p.Warnings(open.Unset)
+	return p.Warnings(derived.Open.Unset)
 }

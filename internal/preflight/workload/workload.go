@@ -126,12 +126,8 @@ func describe(cfg *config.Config, b *config.Binding, pods backend.Variables, onS
 	if err := b.Check(); err != nil {
 		return deploy.Workload{}, err
 	}
-	open := derive.FindOpen(*cfg, b.Sources())
-	if err := cfg.Assume(open.Defaults).Train.CheckBatch(cfg.Scaling.Workers); err != nil { // needs no model
-		return deploy.Workload{}, err
-	}
-	derived, err := derive.Settings(derive.Request{Config: *cfg, Open: open, GPU: cfg.Scaling.Device != "cpu"})
-	if err != nil {
+	derived, err := derive.Assume(*cfg, b.Sources(), cfg.Scaling.Device != "cpu")
+	if err := cmp.Or(derived.Written.Train.CheckBatch(cfg.Scaling.Workers), err); err != nil { // needs no model
 		return deploy.Workload{}, err
 	}
 	resolved := *withLocalModel(derived.Config, onS3) // the embedded config leaves these values to the run
@@ -166,10 +162,10 @@ func describe(cfg *config.Config, b *config.Binding, pods backend.Variables, onS
 		images.MaxTokens = min(images.MaxTokens, 1)
 	}
 	if cfg.Train.Infers() {
-		return sizeInference(w, autoplan.Problem{Config: resolved, Free: open.Free, Model: shape, Images: images}, pods)
+		return sizeInference(w, autoplan.Problem{Config: resolved, Free: derived.Open.Free, Model: shape, Images: images}, pods)
 	}
 	// A run adapts to its GPUs' memory, whereas CPU pods are sized to the run.
-	free := open.Free
+	free := derived.Open.Free
 	if !w.GPU {
 		free = 0
 		if gather := &resolved.Scaling.Sharding.GenerationGather; resolved.Train.Generates() && *gather == "auto" {
