@@ -2,13 +2,10 @@ package inference
 
 import (
 	"context"
-	"slices"
-	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/trained"
 )
@@ -48,35 +45,17 @@ func (m Model) defaultToChats(ctx context.Context, in trained.Input) {
 	if err != nil || !defaults.Chat(*rows, tok) { // opening the model reports the error
 		return
 	}
-	prompts := firstPrompts(ctx, *rows, tok)
-	hasPlain := slices.ContainsFunc(prompts, func(p *data.Prompt) bool { return !p.Chat })
-	switch {
-	case defaults.AreRendered(prompts, tok):
+	switch prompts := data.SurveyPrompts(ctx, *rows, tok); {
+	case prompts.HasFormat():
 		if rows.Template.Chat {
-			in.Log("note: the prompts have been through a chat template already, so they stay as they are")
+			in.Log("note: the prompts have control tokens of their own, so they stay as they are")
 		}
 		rows.Template.Chat = false
 	case rows.Template.Chat: // as in training
-	case hasPlain:
+	case prompts.Plain > 0:
 		in.Log("note: reading the prompts as chats, as a run would; --set %s=false leaves them plain", trained.ChatKey)
 		fallthrough
 	case in.Trained.Run == nil: // transcripts become chats too, unless the model's run read them as documents
 		rows.Template.Chat = true
 	}
-}
-
-// firstPrompts returns those of the first rows that can be read. The command's own reading reports the others.
-func firstPrompts(ctx context.Context, s data.Settings, tok *tokenizer.Tokenizer) (prompts []*data.Prompt) {
-	const maxRows = 64
-	rows := 0
-	for p, err := range (data.QuestionReader{Unanswered: true}).Prompts(ctx, s, tok) {
-		if err == nil {
-			p.Input = strings.Clone(p.Input) // the reader reuses its buffers
-			prompts = append(prompts, &p)
-		}
-		if rows++; rows == maxRows {
-			break
-		}
-	}
-	return prompts
 }

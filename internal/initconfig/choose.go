@@ -23,7 +23,8 @@ type valueChooser struct {
 	measured measurement
 }
 
-func (vc valueChooser) choose(ctx context.Context, log func(string, ...any)) error {
+// chooseBeforeSteps sets what only init chooses, and the steps depend on.
+func (vc valueChooser) chooseBeforeSteps(ctx context.Context) error {
 	if err := vc.scheduleRecipe(vc.Counts()); err != nil {
 		return err
 	}
@@ -35,9 +36,11 @@ func (vc valueChooser) choose(ctx context.Context, log func(string, ...any)) err
 		return err
 	}
 	vc.Volume.Images = imagefeed.Measure(vc.Model.Source, vc.Data)
-	if err := vc.ChooseSteps(ctx); err != nil {
-		return err
-	}
+	return nil
+}
+
+// finish follows the choice of the steps.
+func (vc valueChooser) finish(ctx context.Context, log func(string, ...any)) error {
 	if err := vc.check(ctx, log); err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	loraRank = defaults.LoRARank
+	loraRank = 16
 	// Above this size, a bf16 base leaves no room on eight 24 GB GPUs.
 	maxUnquantizedParams = 40e9
 	// nf4Gain is how many times more parameters fit in NF4.

@@ -7,8 +7,9 @@
 //
 //  1. draftBuilder applies the flags and the recipe, and opens the model (options).
 //  2. columnFinder decides how the rows are read (columns).
-//  3. measurer tokenizes them, and sets the lengths and the split (measure).
-//  4. valueChooser sets the adapters, steps and rates (choose).
+//  3. [defaults.Chooser.Choose] sets the lengths, the split, the steps and the rates, as for a run. Within it, measurer
+//     opens and describes the data (measure), and valueChooser sets the adapters (choose).
+//  4. valueChooser checks the whole configuration.
 //  5. advisor adds notes (advice).
 //
 // Printing only reads the result (print).
@@ -24,6 +25,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
 	"github.com/gofsdp/gofsdp/internal/fetch"
+	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
@@ -65,18 +67,25 @@ func New(ctx context.Context, o Options, log func(string, ...any)) (_ *Config, e
 		return nil, err
 	}
 	ctx = sample.With(ctx, fetch.NewSampler(ctx, dr.cfg.Data, log))
-	measured, err := measure(ctx, dr, log)
-	if err != nil {
+	ms := &measurer{draft: dr, log: log}
+	if err := ms.findRows(ctx); err != nil {
 		return nil, err
 	}
-	if err := (valueChooser{dr, measured}).choose(ctx, log); err != nil {
+	beforeSteps := func(ctx context.Context) error {
+		ms.describe(ctx)
+		return valueChooser{dr, ms.measurement}.chooseBeforeSteps(ctx)
+	}
+	if err := dr.Choose(ctx, defaults.Hooks{Open: ms.open, SizePrompts: ms.measureLengths, Measured: beforeSteps}); err != nil {
+		return nil, err
+	}
+	if err := (valueChooser{dr, ms.measurement}).finish(ctx, log); err != nil {
 		return nil, err
 	}
 	advisor{dr}.noteConfig()
 	if dr.imported != nil && ctx.Err() == nil {
 		dr.imported.finishFiles(false)
 	}
-	return &Config{dr, measured}, ctx.Err()
+	return &Config{dr, ms.measurement}, ctx.Err()
 }
 
 // YAML returns the file's contents.

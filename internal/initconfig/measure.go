@@ -23,17 +23,7 @@ type measurement struct {
 type measurer struct {
 	*draft
 	measurement
-}
-
-// measure leaves the packed data in the draft.
-func measure(ctx context.Context, dr *draft, log func(string, ...any)) (_ measurement, err error) {
-	ms := measurer{draft: dr}
-	if dr.cfg.Train.Generates() {
-		err = ms.measurePrompts(ctx, log)
-	} else {
-		err = ms.measureRows(ctx, log)
-	}
-	return ms.measurement, err
+	log func(string, ...any)
 }
 
 // describeImages explains the limit that has sized the images of d, and so the sequences.
@@ -58,29 +48,31 @@ func (ms *measurer) describeImages(d *data.Data) {
 	}
 }
 
-// measureRows reads supervised examples, pairs or text, and sets the keys of the data section.
-func (ms *measurer) measureRows(ctx context.Context, log func(string, ...any)) error {
-	if ms.cfg.Data.Random() {
-		return exit.User(errors.New("--data: random tokens have nothing to measure; name a dataset, or run gofsdp init without flags"))
-	}
-	if err := ms.findRows(ctx, log); err != nil {
-		return err
+// open makes the first reading.
+func (ms *measurer) open(ctx context.Context) (*data.Data, error) {
+	if ms.cfg.Train.Generates() {
+		return ms.openPrompts(ctx, ms.Reader)
 	}
 	if ms.cfg.Data.ChatTemplate != "" {
 		ms.explain("data.chat_template", "formats the chats, and is exported with the model")
 	}
-	r := ms.Reader
-	d, err := ms.openWithTemplates(ctx, r)
+	d, err := ms.openWithTemplates(ctx, ms.Reader)
 	if err != nil && ms.undecided != nil && ctx.Err() == nil {
-		return ms.undecided // the user has never seen the guess that failed
+		return nil, ms.undecided // the user has never seen the guess that failed
 	} else if err != nil {
-		return err
+		return nil, err
 	}
 	ms.fitRecipe(d, sample.ScaleOf(ctx).Sampled())
-	if err := ms.MeasureExamples(ctx, d); err != nil {
-		return err
+	return d, nil
+}
+
+// describe follows the last reading. It explains the data's keys, and chooses the task and the samples.
+func (ms *measurer) describe(ctx context.Context) {
+	r, d := ms.Reader, ms.Data
+	if ms.cfg.Train.Generates() {
+		ms.describePrompts()
+		return
 	}
-	d = ms.Data
 	if r.Scratch == "" {
 		ms.chooseTask(ctx, r.Settings, d, ms.HasExamples() && !d.Train.HasPairs())
 	}
@@ -96,22 +88,24 @@ func (ms *measurer) measureRows(ctx context.Context, log func(string, ...any)) e
 	ms.notePlainPrompts(d)
 	ms.describeData(d)
 	ms.describeImages(d)
-	return nil
 }
 
-// findRows downloads the data, chooses its columns, and prepares the first reading.
-func (ms *measurer) findRows(ctx context.Context, log func(string, ...any)) (err error) {
-	if err := ms.NewReader(log); err != nil {
+// findRows downloads the data, and chooses its columns.
+func (ms *measurer) findRows(ctx context.Context) (err error) {
+	switch generates := ms.cfg.Train.Generates(); {
+	case generates && ms.cfg.Data.Tokenizer == data.TokenizerTrain:
+		return exit.User(errors.New(ms.grpoFlag() + ": GRPO needs a pretrained model with its own tokenizer; name one with --model"))
+	case !generates && ms.cfg.Data.Random():
+		return exit.User(errors.New("--data: random tokens have nothing to measure; name a dataset, or run gofsdp init without flags"))
+	}
+	if err := ms.NewReader(ms.log); err != nil {
 		return err
 	}
-	if err := fetch.Data(ctx, &ms.Reader.Settings, nil, log); err != nil {
+	if err := fetch.Data(ctx, &ms.Reader.Settings, nil, ms.log); err != nil {
 		return err
 	}
-	if ms.columnChoice, err = findColumns(ctx, ms.draft); err != nil {
-		return err
-	}
-	ms.FirstReading()
-	return nil
+	ms.columnChoice, err = findColumns(ctx, ms.draft)
+	return err
 }
 
 // describeData explains data.path, or each source.

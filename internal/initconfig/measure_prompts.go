@@ -5,52 +5,31 @@ import (
 	"context"
 	"errors"
 
-	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 )
 
-// measurePrompts is measureRows for GRPO.
-func (ms *measurer) measurePrompts(ctx context.Context, log func(string, ...any)) error {
-	if ms.cfg.Data.Tokenizer == data.TokenizerTrain {
-		return exit.User(errors.New(ms.grpoFlag() + ": GRPO needs a pretrained model with its own tokenizer; name one with --model"))
-	}
-	if err := ms.findRows(ctx, log); err != nil {
-		return err
-	}
-	d, err := ms.openPrompts(ctx, ms.Reader)
-	if err != nil {
-		return err
-	}
-	if d, err = ms.MeasurePrompts(ctx, d); err != nil {
-		return err
-	}
-	if err := ms.measureLengths(ctx, d, log); err != nil {
-		return err
-	}
-	if err := ms.SplitPrompts(ctx, d); err != nil {
-		return err
-	}
+// describePrompts is describe for GRPO.
+func (ms *measurer) describePrompts() {
 	key := "data.path"
 	if len(ms.cfg.Data.Sources) > 0 {
 		key = "data.sources"
 	}
 	ms.explain(key, "%s", ms.withValidation(ms.Size()))
 	ms.describeImages(ms.Data)
-	return nil
 }
 
 // measureLengths runs any code that completes the prompts, and then chooses the lengths.
-func (ms *measurer) measureLengths(ctx context.Context, d *data.Data, log func(string, ...any)) error {
+func (ms *measurer) measureLengths(ctx context.Context, d *data.Data) error {
 	switch prompts := defaults.AllPrompts(d); {
 	case ms.hasEpisodeFunction():
 		first, err := ms.measureFirstRequests(ctx, ms.Model, d, prompts)
 		ms.ChooseCallLengths(d, first)
 		return err
 	case ms.hasTools():
-		added, err := ms.measureEpisodes(ctx, d, prompts, log)
+		added, err := ms.measureEpisodes(ctx, d, prompts, ms.log)
 		ms.ChooseLengths(d, added)
 		return err
 	case ms.imported != nil:

@@ -95,7 +95,7 @@ func (ms *measurer) supplyChatTemplate(ctx context.Context, r *defaults.Reader, 
 
 // notePlainPrompts says if the examples of d are no chats only because the model has no template.
 func (ms *measurer) notePlainPrompts(d *data.Data) {
-	if !d.Train.IsPlainText() && !ms.Chats && ms.Model.Pretrained && !ms.Reader.Settings.Template.Chat && !ms.fixed["data.template.chat"] {
+	if !d.Train.IsPlainText() && !ms.Chats && ms.Model.Pretrained && !ms.Reader.Settings.Template.Chat && ms.WantsChats() {
 		ms.notef("%s has no chat template, so the result answers only prompts in the form that data inspect shows; "+
 			"for a model that chats, repeat init with --chat-template", ms.Model.Name)
 	}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/rl/grpo"
 	"github.com/gofsdp/gofsdp/internal/train/learningrate"
@@ -54,7 +53,6 @@ func adviseGRPO(w Work, d *data.Data, p *fsdp.Plan, _ bool, log func(string, ...
 	const maxRateRatio = 10
 	s := w.Train
 	ranks := p.Mesh.Size()
-	alpha := 0.0
 	if n := s.GRPO.PromptsPerStep; n < ranks {
 		log("warning: train.grpo.prompts_per_step is %d, so only that many of the %d ranks have a prompt; raise it to %d", n, ranks, ranks)
 	}
@@ -65,9 +63,7 @@ func adviseGRPO(w Work, d *data.Data, p *fsdp.Plan, _ bool, log func(string, ...
 		log("warning: train.grpo.epsilon and epsilon_high have no effect, because nothing is clipped with train.grpo.updates_per_rollout: 1:\n  - raise that\n  - or remove them")
 	}
 	adviseGSPO(s.GRPO, log)
-	if spec := p.Adapter; spec != nil && len(spec.Modules) > 0 {
-		alpha = peft.Alpha(spec.Modules[0])
-	}
+	alpha, _, _ := s.Adaptation(w.Model) // the run has opened its adapter
 	if usual := learningrate.GRPO(p.Model.NumParams(), alpha); math.Round(s.LR/usual) > maxRateRatio {
 		log("warning: train.lr is %g, %.0f times the usual rate for this GRPO run, so the reward may collapse; set it to about %g", s.LR, s.LR/usual, usual)
 	}

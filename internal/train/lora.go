@@ -36,12 +36,34 @@ func (l LoRA) check() (errs []error) {
 	return errs
 }
 
+// alpha is that of new adapters, or 0 for full fine-tuning.
+func (l LoRA) alpha() float64 {
+	if l.Rank == 0 {
+		return 0
+	}
+	return cmp.Or(l.Alpha, 2*float64(l.Rank))
+}
+
+// Adaptation returns what the learning rate of any objective depends on in a run's adapters: their alpha, which is 0
+// without adapters, and whether full weights train beside them. name is the run's local model, which may be an adapter.
+func (s Settings) Adaptation(name string) (alpha float64, unfreezes bool, _ error) {
+	dir := peft.Find(name)
+	if dir == "" {
+		return s.LoRA.alpha(), s.LoRA.Rank > 0 && len(s.Unfreeze) > 0, nil
+	}
+	folder, err := peft.OpenFolder(dir)
+	if err != nil {
+		return 0, false, err
+	}
+	return folder.Alpha(), folder.SavesModules(), nil
+}
+
 // spec describes new adapters for a model. It is nil for full fine-tuning.
 func (l LoRA) spec(cfg model.Config) *model.AdapterSpec {
 	if l.Rank == 0 {
 		return nil
 	}
-	spec := peft.NewSpec(cfg, l.Rank, cmp.Or(l.Alpha, 2*float64(l.Rank)), l.Targets)
+	spec := peft.NewSpec(cfg, l.Rank, l.alpha(), l.Targets)
 	spec.NF4 = l.Base == peft.NF4
 	spec.BF16Scales = spec.NF4 && l.bf16Scales
 	return spec

@@ -13,7 +13,7 @@ var errFrozenRandomWeights = errors.New("train.freeze: would keep random weights
 
 // selection returns the settings that decide which parameters train. Inference ignores the patterns.
 func (s Settings) selection() roles.Selection {
-	selection := roles.Selection{Vision: s.Vision.Train, Rank: s.LoRA.Rank, Alpha: s.LoRA.Alpha}
+	selection := roles.Selection{Vision: s.Vision.Train, Rank: s.LoRA.Rank, Alpha: s.LoRA.alpha()}
 	if !s.Infers() {
 		selection.Freeze, selection.Unfreeze = s.Freeze, s.Unfreeze
 	}

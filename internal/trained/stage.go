@@ -120,7 +120,10 @@ func (m Model) dropout(cfg config.Config) float64 {
 
 // inheritPrompts adds the templates, the instruction, the system prompt and the chat format.
 func (m Model) inheritPrompts(ctx context.Context, s *Stage, cfg config.Config, open []string) error {
-	datasets := slices.DeleteFunc(readDatasets(ctx, cfg), (*dataset).isRendered)
+	_, tok, _ := cfg.Train.OpenTokenizer(cfg.Model) // opening the model reports the error
+	datasets := slices.DeleteFunc(readDatasets(ctx, cfg), func(d *dataset) bool {
+		return d.isRendered() || tok != nil && d.choosesPrompt() && data.SurveyPrompts(ctx, d.settings, tok).HasFormat()
+	})
 	templates := map[string]string{}
 	if slices.Contains(open, PromptKey) {
 		templates = m.sharedTemplates(datasets)

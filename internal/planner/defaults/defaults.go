@@ -41,22 +41,19 @@ var expertsReason = fmt.Sprintf("experts are fastest from %d tokens per GPU, as 
 
 const (
 	dpo = "dpo"
-	// LoRARank is the rank of the adapters that init chooses.
-	LoRARank = 16
 	// MaxSamples is init's value of train.sample.held_out if the data has that many prompts.
 	MaxSamples = 4
 	// classifiedRows is the number of rows that decide what kind of prompts or answers a dataset has.
 	classifiedRows = 1000
 )
 
-// A Chooser sets the keys of a configuration that the user has not fixed. Choose shows the order of its
-// methods. init calls the same ones, with its own steps between them.
+// A Chooser sets the keys of a configuration that the user has not fixed. See Chooser.Choose.
 type Chooser struct {
 	Model  *Model
 	Reader *Reader // set by NewReader
 
 	Data    *data.Data      // with the chosen length and split
-	Volume  autoplan.Volume // ChooseSteps updates its steps and sequences
+	Volume  autoplan.Volume // Choose updates its steps and sequences
 	Chats   bool            // the rows are rendered with a chat template
 	Steps   int             // the most on any of the previewed numbers of ranks
 	Summary string          // of the data and the steps
@@ -69,6 +66,7 @@ type Chooser struct {
 	reasons map[string]string
 	omitted []string // the keys that a run chooses; nil in init, which writes others too
 
+	formatted   bool // the prompts have a format of their own; see chooseChat
 	survey      survey
 	examples    *stepsize.Examples // of Data, if it has supervised examples
 	derivedRate float64            // the lowest train.lr among Derived

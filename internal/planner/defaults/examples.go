@@ -13,22 +13,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
-// FirstReading prepares c.Reader for the reading whose result MeasureExamples or MeasurePrompts takes.
-// Prompts with answers become chats if there is a chat template, unless the user ruled that out.
-func (c *Chooser) FirstReading() {
-	r := c.Reader
-	s := &r.Settings
-	s.Template.Chat = s.Template.Chat || !c.fixed[chatKey] && Chat(*s, c.Model.Tokenizer)
-	if c.cfg.Train.Generates() {
-		s.SequenceLength = maxLength
-		return
-	}
-	s.SequenceLength = min(maxLength, c.Model.Config.MaxPositions)
-	s.SharePrefixes = (s.SharePrefixes || !c.fixed[sharePrefixesKey]) && !c.cfg.Train.MeansExamples()
-	s.WholeRows = false // the survey needs the lengths of documents, not of their pieces
-	s.EmptyAnswers = c.EmptyAnswers()
-}
-
 // EmptyAnswers returns the value of that key with which rows are first read. GRPO imitates no answer, so it keeps the default.
 func (c *Chooser) EmptyAnswers() string {
 	if c.fixed[emptyAnswersKey] || c.cfg.Train.Generates() {
@@ -37,15 +21,9 @@ func (c *Chooser) EmptyAnswers() string {
 	return EmptyAnswers
 }
 
-// WantsChats reports whether prompts with answers should become chats, given a chat template.
-func (c *Chooser) WantsChats() bool {
-	t := c.Reader.Settings.Template
-	return t.Text == "" && c.Model.Tokenizer != nil && (t.Chat || !c.fixed[chatKey])
-}
-
-// MeasureExamples sets the keys of the data section from the lengths of the documents in d, which it closes.
+// measureExamples sets the keys of the data section from the lengths of the documents in d, which it closes.
 // It then packs the data with the chosen length and held-out share, into c.Data.
-func (c *Chooser) MeasureExamples(ctx context.Context, d *data.Data) (err error) {
+func (c *Chooser) measureExamples(ctx context.Context, d *data.Data) (err error) {
 	r, s, maxPositions := c.Reader, &c.survey, c.Model.Config.MaxPositions
 	*s = newSurvey(d, maxPositions, c.cutsOutliers(), c.fixedSchedule(), sample.ScaleOf(ctx))
 	s.gathersExperts = c.Model.GathersExperts()

@@ -32,27 +32,24 @@ const (
 	smallModelParams = 1e9
 )
 
-// MeasurePrompts follows the first reading of GRPO's data, d. It decides whether prompts that are text become
-// chats, and how answers are marked, and returns the prompts as the run will read them.
-func (c *Chooser) MeasurePrompts(ctx context.Context, d *data.Data) (_ *data.Data, err error) {
+// measurePrompts is measureExamples for prompts. It decides how answers are marked, lets size choose the
+// lengths, and reads the prompts into c.Data.
+func (c *Chooser) measurePrompts(ctx context.Context, d *data.Data, size func(context.Context, *data.Data) error) (err error) {
 	r := c.Reader
-	if r.Settings.Template.Chat && !c.fixed[chatKey] && AreRendered(d.Prompts.Train, d.Tokenizer) {
-		r.Settings.Template.Chat = false
-		if d, err = r.Open(ctx, nil); err != nil { // prompts hold no resources
-			return nil, err
-		}
-	}
 	if err := c.chooseMarker(AllPrompts(d)); err != nil {
-		return nil, err
+		return err
 	}
 	if r.Settings.System != c.cfg.Data.System { // chooseMarker's instruction makes the prompts longer
 		r.Settings.System = c.cfg.Data.System
-		if d, err = r.Open(ctx, nil); err != nil {
-			return nil, err
+		if d, err = r.Open(ctx, nil); err != nil { // prompts hold no resources
+			return err
 		}
 	}
 	c.survey.scale = sample.ScaleOf(ctx)
-	return d, nil
+	if err := size(ctx, d); err != nil {
+		return err
+	}
+	return c.splitPrompts(ctx, d)
 }
 
 // AllPrompts returns the training and the held-out prompts of d.
@@ -60,8 +57,8 @@ func AllPrompts(d *data.Data) []*data.Prompt {
 	return slices.Concat(d.Prompts.Train, d.Prompts.HeldOut)
 }
 
-// SplitPrompts follows the choice of the lengths. It chooses the held-out share of d, and reads the prompts into c.Data.
-func (c *Chooser) SplitPrompts(ctx context.Context, d *data.Data) (err error) {
+// splitPrompts follows the choice of the lengths. It chooses the held-out share of d, and reads the prompts into c.Data.
+func (c *Chooser) splitPrompts(ctx context.Context, d *data.Data) (err error) {
 	r, g, prompts := c.Reader, c.cfg.Train.GRPO, AllPrompts(d)
 	if len(c.cfg.Data.Validation) == 0 {
 		share := promptHoldout(prompts, g.EnvironmentFactory != "" || g.Episode != "", c.survey.scale.Train)
@@ -100,7 +97,7 @@ func PromptLengths(d *data.Data, added int) (lengths []int64) {
 	return lengths
 }
 
-// ChooseLengths sets the length of a completion and of a sequence, for the result of MeasurePrompts.
+// ChooseLengths sets the length of a completion and of a sequence, in Hooks.SizePrompts.
 // Tools make a prompt longer by up to added tokens.
 func (c *Chooser) ChooseLengths(d *data.Data, added int) {
 	m, prompts, lengths, scale := c.Model, AllPrompts(d), PromptLengths(d, added), c.survey.scale

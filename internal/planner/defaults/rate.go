@@ -1,7 +1,6 @@
 package defaults
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/train/learningrate"
@@ -9,16 +8,16 @@ import (
 )
 
 // chooseRate sets train.lr for plain text and preference pairs.
-func (c *Chooser) chooseRate(m *Model, adapters bool) {
+func (c *Chooser) chooseRate(m *Model, unfreezes bool) {
 	parameters := m.Config.NumParams()
 	rate, purpose := learningrate.Text(parameters), "fine-tuning"
 	switch {
-	case adapters:
+	case c.HasAdapters():
 		rate, purpose = learningrate.TextLoRA(parameters), "adapters on"
 	case !c.isFineTune():
 		rate, purpose = learningrate.FromScratch(parameters), "training from scratch"
 	}
-	if adapters && c.unfreezes() && rate > learningrate.MaxBesideLoRA {
+	if unfreezes && rate > learningrate.MaxBesideLoRA {
 		rate, purpose = learningrate.MaxBesideLoRA, "adapters and unfrozen weights of"
 	}
 	if c.cfg.Train.DPO.LossType == preference.ORPO {
@@ -30,10 +29,10 @@ func (c *Chooser) chooseRate(m *Model, adapters bool) {
 }
 
 // chooseGRPOOptimizer sets the rate, which depends on the alpha of any adapters, and TRL's optimizer.
-func (c *Chooser) chooseGRPOOptimizer(m *Model, adapters bool) {
-	alpha, purpose := 0.0, "GRPO of"
-	if adapters {
-		alpha, purpose = cmp.Or(c.cfg.Train.LoRA.Alpha, 2*float64(cmp.Or(c.cfg.Train.LoRA.Rank, LoRARank))), "GRPO with adapters on"
+func (c *Chooser) chooseGRPOOptimizer(m *Model, alpha float64) {
+	purpose := "GRPO of"
+	if c.HasAdapters() {
+		purpose = "GRPO with adapters on"
 	}
 	c.set("train.lr", learningrate.GRPO(m.Config.NumParams(), alpha), "for %s a model of this size", purpose)
 	c.set("train.schedule", "linear", "as in TRL")
@@ -42,13 +41,6 @@ func (c *Chooser) chooseGRPOOptimizer(m *Model, adapters bool) {
 	if !m.Pretrained {
 		c.Notes = append(c.Notes, "GRPO reinforces only replies that the model already gives sometimes, so one without weights learns little")
 	}
-}
-
-// unfreezes reports whether train.unfreeze is set, or implied by the adapter that training continues.
-func (c *Chooser) unfreezes() bool {
-	t := c.cfg.Train
-	_, _ = t.ResolveModel(c.Model.Local) // the run reports the error
-	return len(t.Unfreeze) > 0
 }
 
 // needsVisionRate reports whether all weights of the vision encoder are trained, at a rate that is to be chosen.

@@ -26,7 +26,8 @@ func TestRatesOfTextAndPairs(t *testing.T) {
 		}
 		c.Model = &Model{Config: shape, Local: test.shape, Pretrained: true}
 		for adapters, want := range map[bool]float64{false: test.full, true: test.lora} {
-			c.chooseRate(c.Model, adapters)
+			c.Model.IsAdapter = adapters
+			c.chooseRate(c.Model, false)
 			if cfg.Train.LR != want {
 				t.Errorf("%s of %s, adapters %t: the rate is %g, want %g", test.objective, test.shape, adapters, cfg.Train.LR, want)
 			}

@@ -46,10 +46,11 @@ func Choose(ctx context.Context, r Run) (Choice, error) {
 	if c.Model.Tokenizer == nil && cfg.Data.Tokenizer == data.TokenizerModel {
 		return Choice{}, stepsize.ErrNoTokenizer
 	}
-	if err := c.measure(ctx); err != nil {
+	if err := c.NewReader(func(string, ...any) {}); err != nil { // the run's own reading logs
 		return Choice{}, err
 	}
-	if err := c.ChooseSteps(ctx); err != nil {
+	c.Reader.Settings = imagefeed.Enable(c.Reader.Settings, c.Model.Source)
+	if err := c.Choose(ctx, Hooks{Open: c.openRunData, SizePrompts: c.assumeLengths}); err != nil {
 		return Choice{}, err
 	}
 	choice := Choice{Values: map[string]string{}, Reasons: c.reasons, Notes: c.Notes}
@@ -60,27 +61,16 @@ func Choose(ctx context.Context, r Run) (Choice, error) {
 	return choice, b.Check()
 }
 
-func (c *Chooser) measure(ctx context.Context) error {
-	if err := c.NewReader(func(string, ...any) {}); err != nil { // the run's own reading logs
-		return err
+func (c *Chooser) openRunData(ctx context.Context) (*data.Data, error) {
+	if c.cfg.Train.Generates() {
+		return c.Reader.Open(ctx, nil)
 	}
-	r := c.Reader
-	r.Settings = imagefeed.Enable(r.Settings, c.Model.Source)
-	c.FirstReading()
-	if !c.cfg.Train.Generates() {
-		d, err := r.OpenAnyRows(ctx)
-		if err != nil {
-			return err
-		}
-		return c.MeasureExamples(ctx, d)
-	}
-	d, err := r.Open(ctx, nil)
-	if err == nil {
-		d, err = c.MeasurePrompts(ctx, d)
-	}
+	return c.Reader.OpenAnyRows(ctx)
+}
+
+// assumeLengths is Hooks.SizePrompts without a call of the user's code.
+func (c *Chooser) assumeLengths(_ context.Context, d *data.Data) error {
 	switch {
-	case err != nil:
-		return err
 	case c.cfg.Train.GRPO.Episode != "":
 		c.ChooseCallLengths(d, AssumeFirstRequests(d))
 	case c.hasTools():
@@ -88,7 +78,7 @@ func (c *Chooser) measure(ctx context.Context) error {
 	default:
 		c.ChooseLengths(d, 0)
 	}
-	return c.SplitPrompts(ctx, d)
+	return nil
 }
 
 // Describe lists values on one line, such as "holdout=0.1 dpo.beta=0.1".

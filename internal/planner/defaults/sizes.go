@@ -217,7 +217,7 @@ func (s *survey) scaleUp(d *data.Data, scale sample.Scale, maxPositions int) {
 	}
 }
 
-// Size describes the data that MeasureExamples or SplitPrompts has read.
+// Size describes the data that Choose has read.
 func (c *Chooser) Size() string {
 	s := c.survey
 	switch {

@@ -11,27 +11,27 @@ import (
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
-	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/stepsize"
 )
 
-// ChooseSteps sets the size and the number of the steps, the learning rates, and what depends on them. It follows
-// MeasureExamples or SplitPrompts, and any choice of adapters.
-func (c *Chooser) ChooseSteps(ctx context.Context) (err error) {
+// chooseSteps sets the size and the number of the steps, the learning rates, and what depends on them.
+func (c *Chooser) chooseSteps(ctx context.Context) error {
 	s := c.survey
 	s.fixed = c.fixedSchedule()
+	alpha, unfreezes, err := c.cfg.Train.Adaptation(c.Model.Local)
 	switch {
+	case err != nil:
 	case c.cfg.Train.Generates():
 		c.chooseGRPOSteps(c.Data.Prompts, s.scale)
-		c.chooseGRPOOptimizer(c.Model, c.HasAdapters())
+		c.chooseGRPOOptimizer(c.Model, alpha)
 	case s.supervised():
 		err = c.chooseExampleSteps(ctx, s)
 	default:
 		err = c.chooseSchedule(s)
-		c.chooseRate(c.Model, c.HasAdapters())
+		c.chooseRate(c.Model, unfreezes)
 	}
 	if err != nil {
 		return cmp.Or(ctx.Err(), exit.User(err))
@@ -209,7 +209,7 @@ func (c *Chooser) derive(ctx context.Context, perStep, ranks int, omitted stepsi
 // DeriveFor derives the keys of train.examples_per_step for a problem on the measured examples.
 func (c *Chooser) DeriveFor(ctx context.Context, p autoplan.Problem, omitted stepsize.Keys) (stepsize.Choice, error) {
 	return c.examples.Choose(ctx, stepsize.Run{
-		Problem: p, Omitted: omitted, Pretrained: c.Model.Pretrained, Adapter: peft.Find(c.Model.Local),
+		Problem: p, Omitted: omitted, Pretrained: c.Model.Pretrained, LocalModel: c.Model.Local,
 		GivenSize: c.fixed[stepsize.Key],
 	})
 }

@@ -29,7 +29,7 @@ type Run struct {
 	autoplan.Problem
 	Omitted    Keys
 	Pretrained bool
-	Adapter    string // the directory of the adapter that the run continues, or ""
+	LocalModel string // the name of the model on this machine
 	GivenSize  bool   // the user is known to have chosen the size of a step
 }
 
@@ -90,8 +90,8 @@ func Read(ctx context.Context, p autoplan.Problem, omitted Keys, local config.Co
 		return Choice{}, err
 	}
 	p.Model, p.Images = src.Config, imagefeed.Measure(src, d)
-	r := Run{Problem: p, Omitted: omitted, Adapter: peft.Find(local.Model)}
-	r.Pretrained = src.HasWeights || store.IsURI(p.Config.Model) || hfcache.IsHubName(p.Config.Model) || r.Adapter != ""
+	r := Run{Problem: p, Omitted: omitted, LocalModel: local.Model}
+	r.Pretrained = src.HasWeights || store.IsURI(p.Config.Model) || hfcache.IsHubName(p.Config.Model) || peft.Find(local.Model) != ""
 	return e.Choose(ctx, r)
 }
 
@@ -145,23 +145,14 @@ func (r Run) rate(steps int, targetsPerStep float64) (float64, error) {
 	if !r.Pretrained || r.Config.Train.Weights == "fresh" {
 		return learningrate.FromScratch(r.Model.NumParams()), nil
 	}
-	run := learningrate.Run{Parameters: r.Model.NumParams(), Steps: steps, TargetsPerStep: targetsPerStep}
-	if l := r.Config.Train.LoRA; l.Rank > 0 {
-		run.LoRAAlpha = cmp.Or(l.Alpha, float64(2*l.Rank))
+	alpha, unfreezes, err := r.Config.Train.Adaptation(r.LocalModel)
+	rate := learningrate.Supervised(learningrate.Run{
+		Parameters: r.Model.NumParams(), Steps: steps, TargetsPerStep: targetsPerStep, LoRAAlpha: alpha,
+	})
+	if unfreezes {
+		rate = min(rate, learningrate.MaxBesideLoRA)
 	}
-	unfreezes := len(r.Config.Train.Unfreeze) > 0
-	if r.Adapter != "" {
-		folder, err := peft.OpenFolder(r.Adapter)
-		if err != nil {
-			return 0, err
-		}
-		run.LoRAAlpha = folder.Alpha()
-		unfreezes = folder.SavesModules()
-	}
-	if unfreezes && run.LoRAAlpha > 0 {
-		return min(learningrate.Supervised(run), learningrate.MaxBesideLoRA), nil
-	}
-	return learningrate.Supervised(run), nil
+	return rate, err
 }
 
 // shape is the sequences of a step.

@@ -25,9 +25,9 @@ const (
 // Selection holds the settings that decide the roles.
 type Selection struct {
 	Freeze, Unfreeze []string
-	Vision           bool    // train.vision.train
-	Rank             int     // of LoRA, or 0
-	Alpha            float64 // 0 is twice the rank
+	Vision           bool // train.vision.train
+	Rank             int  // of LoRA, or 0
+	Alpha            float64
 }
 
 // roleOf is the only place that decides a parameter's role. tied is model.Config.Tied.
@@ -70,7 +70,7 @@ func (s Selection) ApplyToTower(o *fsdp.Options) {
 	}
 	o.Images.Train = true
 	if o.Adapter != nil {
-		o.Adapter = peft.WithTower(o.Adapter, o.Images.Vision, o.Model.Hidden, s.Rank, cmp.Or(s.Alpha, 2*float64(s.Rank)))
+		o.Adapter = peft.WithTower(o.Adapter, o.Images.Vision, o.Model.Hidden, s.Rank, s.Alpha)
 		s.dropAdapters(o)
 	}
 	if exceptions := s.exceptions(vision.Params(o.Images.Vision, o.Model.Hidden), false); len(exceptions) > 0 {

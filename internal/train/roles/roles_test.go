@@ -30,7 +30,9 @@ func planOf(t *testing.T, name string, s Selection) (fsdp.Options, model.Source)
 }
 
 func selection(rank int, vision bool, freeze, unfreeze string) Selection {
-	return Selection{Rank: rank, Vision: vision, Freeze: strings.Fields(freeze), Unfreeze: strings.Fields(unfreeze)}
+	return Selection{
+		Rank: rank, Alpha: 2 * float64(rank), Vision: vision, Freeze: strings.Fields(freeze), Unfreeze: strings.Fields(unfreeze),
+	}
 }
 
 func TestPatternsSelectParts(t *testing.T) {
