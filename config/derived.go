@@ -21,10 +21,10 @@ var derivedKeys = []struct {
 		"data.long_rows", "data.empty_answers", "data.share_prefixes", "train.max_examples_per_step", "train.batch", "train.patience",
 	}},
 	{func(c *Config) bool { return !c.Train.Generates() && c.Train.WarmupRatio == 0 }, []string{"train.warmup"}},
-	{func(c *Config) bool { return c.Train.Objective == "sft" }, []string{
+	{func(c *Config) bool { return c.Train.Supervised() }, []string{
 		"data.holdout_by", "data.max_sequence_length", "data.whole_rows", "train.examples_per_step", "train.init_stop_tokens",
 	}},
-	{func(c *Config) bool { return c.Train.Objective == "dpo" }, []string{"train.dpo.beta"}},
+	{func(c *Config) bool { return c.Train.UsesPairs() }, []string{"train.dpo.beta"}},
 	{func(c *Config) bool { return c.Train.Generates() }, []string{
 		"train.steps", "train.schedule", "train.optimizer.beta2", "train.optimizer.weight_decay", "train.eval_packs",
 		"train.grpo.prompts_per_step", "train.grpo.max_completion_length", "train.grpo.updates_per_rollout",

@@ -43,10 +43,6 @@ func (r *rank) hasInitialAdapter() bool {
 
 func (r *rank) hasKLTerm() bool { return r.cfg.Train.GRPO.Beta > 0 }
 
-func (r *rank) hasReferencePass() bool {
-	return preference.HasReferencePass(r.cfg.Train.Objective, r.cfg.Train.DPO.LossType)
-}
-
 // checkInitialWeights rejects a resumed run on all weights whose KL term would get another reference.
 // run.checkpoint.allow_changes does not apply.
 func (r *rank) checkInitialWeights() error {
@@ -70,7 +66,7 @@ func (r *rank) checkInitialWeights() error {
 func (r *rank) checkResumedReference(run *train.Run) error {
 	from := &r.spec.Resume
 	savedLoss := cmp.Or(from.Settings["train.dpo.loss_type"], preference.Sigmoid)
-	if run.Data.Train.HasPairs() && preference.Of(savedLoss).Reference != r.hasReferencePass() {
+	if run.Data.Train.HasPairs() && preference.Of(savedLoss).Reference != r.cfg.Train.HasReferencePass() {
 		return fmt.Errorf("train.dpo.loss_type: %s was trained with %s and cannot continue with %s, because only one of them has a reference; "+
 			"restore the key, or start a new run from that run's export", from.Dir, savedLoss, r.cfg.Train.DPO.LossType)
 	}
@@ -81,7 +77,7 @@ func (r *rank) checkResumedReference(run *train.Run) error {
 	if r.hasKLTerm() {
 		return fmt.Errorf("%s, which is the reference of the KL term; restore that, or start a new run", problem)
 	}
-	if key := from.changedBaseKey(r.cfg); key != "" && r.hasReferencePass() {
+	if key := from.changedBaseKey(r.cfg); key != "" && r.cfg.Train.HasReferencePass() {
 		return fmt.Errorf("%s, which is DPO's reference and must be evaluated again with the new %s; restore one of the two, or start a new run",
 			problem, key)
 	}
@@ -99,5 +95,5 @@ func (r *preparedRank) saveReference(s *savedState) {
 func (r *preparedRank) restoreReference(m *checkpoint.Manifest, read tensorReader, to *train.Resume) {
 	to.ReadReference = func(dst []float32) error { return read(checkpoint.ReferenceTensor, 0, dst) }
 	outdated := m.DataFingerprint != r.run.Data.Fingerprint || r.spec.Resume.changedBaseKey(r.cfg) != ""
-	to.NewPairs = r.hasReferencePass() && outdated
+	to.NewPairs = r.cfg.Train.HasReferencePass() && outdated
 }

@@ -55,7 +55,7 @@ func (r *rank) checkResume(ctx context.Context, run *train.Run, use modelUse) er
 		}
 		return fmt.Errorf("train.epochs: with this data%s the run has %d steps, but %s is at step %d; raise train.epochs, and list it in run.checkpoint.allow_changes%s", sizes, steps, from.Dir, from.Step, advice)
 	}
-	if r.hasReferencePass() && from.DataFingerprint != run.Data.Fingerprint {
+	if r.cfg.Train.HasReferencePass() && from.DataFingerprint != run.Data.Fingerprint {
 		return r.checkNewPairs(ctx, run)
 	}
 	return r.checkResumedData(ctx, run)
@@ -106,7 +106,7 @@ func (r *rank) warnOfWholeChats(ctx context.Context, run *train.Run) {
 // allowsNewPairs reports whether a resumed DPO run may have to compute its reference again.
 // That is decided before the data is read, because it needs the model's weights.
 func (r *rank) allowsNewPairs() bool {
-	return r.spec.Resume.Settings["train.objective"] == "dpo" && r.hasReferencePass() && changeAllowed(r.cfg, pathKey(r.cfg))
+	return r.spec.Resume.Settings["train.objective"] == "dpo" && r.cfg.Train.HasReferencePass() && changeAllowed(r.cfg, pathKey(r.cfg))
 }
 
 // checkNewPairs rejects other pairs, unless they are allowed and the run has its initial model.

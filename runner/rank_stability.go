@@ -29,7 +29,7 @@ func (r *preparedRank) newStabilityCheck(console *train.Console) train.Reporter 
 	set := r.run.Data.Train
 	r.losses.Vocab = r.run.Model.Config.Vocab
 	r.losses.DPO = set.HasPairs()
-	r.losses.NoReference = set.HasPairs() && !r.hasReferencePass()
+	r.losses.NoReference = set.HasPairs() && !r.cfg.Train.HasReferencePass()
 	r.losses.Text = set.IsPlainText()
 	r.losses.Replay = r.cfg.Data.Replay > 0
 	return stabilityCheck{r, console}
@@ -54,7 +54,7 @@ func (c stabilityCheck) sample(step int, loss float64, examples int, r record.Pa
 	if r.Pairs > 0 {
 		s.Loss = -r.ChosenLogProb / r.ChosenTokens
 	}
-	if r.Pairs > 0 && c.hasReferencePass() {
+	if r.Pairs > 0 && c.cfg.Train.HasReferencePass() {
 		s.Reference = (r.Chosen/c.cfg.Train.DPO.Beta - r.ChosenLogProb) / r.ChosenTokens
 	}
 	return s

@@ -53,7 +53,7 @@ var (
 // hasFormat reports whether a prompt has a special token or one for completing code, or starts and ends with control tokens.
 func hasFormat(tok *tokenizer.Tokenizer, prompt string) bool {
 	is := func(spelling lazyregexp.Regexp, id int32) bool {
-		return tok.Added(id) && spelling.Match(tok.TokenBytes(id))
+		return tok.Added(id) && spelling.MatchString(string(tok.TokenBytes(id)))
 	}
 	ids := tok.Encode(nil, strings.TrimSpace(prompt))
 	return slices.ContainsFunc(ids, func(id int32) bool { return tok.Special(id) || is(codeToken, id) }) ||

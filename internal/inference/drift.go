@@ -54,10 +54,10 @@ func (j Job) trainingOf(ctx context.Context, export string) drift.Training {
 	if cfg == nil || !found {
 		return drift.Training{}
 	}
-	return drift.Training{
-		Objective: cfg.Train.Objective, DPOLoss: cfg.Train.DPO.LossType, ContinuesAdapter: peft.Find(cfg.Model) != "",
-		ReplayExamples: run.Data.ReplayExamples, ReplayPrompts: run.Data.ReplayPrompts,
-	}
+	t := cfg.Train.DriftTraining()
+	t.ContinuesAdapter = peft.Find(cfg.Model) != ""
+	t.ReplayExamples, t.ReplayPrompts = run.Data.ReplayExamples, run.Data.ReplayPrompts
+	return t
 }
 
 // runInputs is a part of record.Run.

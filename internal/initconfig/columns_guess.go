@@ -73,7 +73,7 @@ func (c guesser) layout() (_ columns.Layout, _ columns.Names, found bool) {
 	if c.set.names.Image == "" && slices.Contains(c.set.table.Keys(), c.set.settings.TextKey) && c.set.settings.Rows == data.FormatAuto {
 		layouts = nil // plain text precedes them
 	}
-	if !c.finder.fixed["train.objective"] || c.finder.cfg.Train.Objective == dpo {
+	if !c.finder.fixed["train.objective"] || c.finder.cfg.Train.UsesPairs() {
 		layouts = slices.Concat(columns.PairLayouts, layouts)
 	}
 	l, n, found := c.set.table.Layout(layouts)
@@ -303,7 +303,7 @@ func (c guesser) convertedRow(g columns.Guess) string {
 	switch {
 	case c.generates:
 		return `{"prompt": "...", "answer": "..."}`
-	case g.Rejected != "" || c.finder.cfg.Train.Objective == dpo:
+	case g.Rejected != "" || c.finder.cfg.Train.UsesPairs():
 		return `{"prompt": "...", "chosen": "...", "rejected": "..."}`
 	}
 	return `{"messages": [{"role": "user", "content": "..."}, {"role": "assistant", "content": "..."}]}`

@@ -223,13 +223,13 @@ func (db draftBuilder) applyRewards(specs []string) error {
 		const needsReward = "needs a reward; add --reward answer or --reward FILE.py:FUNCTION"
 		if db.hasTools() {
 			return errors.New("--tool: " + needsReward)
-		} else if t.IsGRPO() {
+		} else if t.UsesRewards() {
 			return errors.New("--set train.objective=grpo: " + needsReward)
 		}
 		return nil
 	}
 	db.set("train.objective", "grpo", "learns from the rewards of its own replies")
-	if !t.IsGRPO() {
+	if !t.UsesRewards() {
 		return fmt.Errorf("%s: selects GRPO, but --set makes train.objective %s; leave out one of them", db.grpoFlag(), t.Objective)
 	}
 	if len(t.GRPO.Rewards) > 0 {

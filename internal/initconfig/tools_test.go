@@ -56,7 +56,7 @@ func TestInitSizesEpisodes(t *testing.T) {
 	cfg, steps, err := initGRPO(t, sizeRows, Options{Environment: "e.py:Game", Tools: []string{"e.py:look"}})
 	must(t, err)
 	g, longestReset := cfg.Train.GRPO, 10+3*100
-	if !cfg.Train.IsGRPO() || len(g.Rewards) > 0 || g.EnvironmentFactory != "e.py:Game" ||
+	if !cfg.Train.UsesRewards() || len(g.Rewards) > 0 || g.EnvironmentFactory != "e.py:Game" ||
 		!slices.Equal(g.Tools, []string{"e.py:look"}) || cfg.Data.Holdout == 0 {
 		t.Errorf("got %+v", cfg)
 	}

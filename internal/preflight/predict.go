@@ -13,7 +13,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/preflight/jobtime"
-	"github.com/gofsdp/gofsdp/internal/train/preference"
 )
 
 // prediction is one row of the comparison of strategies.
@@ -57,7 +56,7 @@ func (r *Report) choosePlan() error {
 	if predict.GathersPerToken(r.plan) {
 		r.notes = append(r.notes, r.generationNote())
 	}
-	if t := r.cfg.Train; preference.HasReferencePass(t.Objective, t.DPO.LossType) {
+	if r.cfg.Train.HasReferencePass() {
 		r.notes = append(r.notes, r.referenceNote())
 	}
 	switch {

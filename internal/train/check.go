@@ -135,7 +135,7 @@ func (r *Run) checkData(ctx context.Context, log func(string, ...any)) error {
 		log("warning: train.export_best and train.patience have no effect without held-out data; set data.holdout or data.validation")
 	}
 	r.grader = r.newGrader(r.Data)
-	if w.Train.hasReferencePass() {
+	if w.Train.HasReferencePass() {
 		r.reference = newReference(r.Data)
 	}
 	r.samples = sampleSet{Sample: w.Train.Sample, data: r.Data, grader: r.grader}

@@ -48,7 +48,7 @@ func (w Work) TaskRows() data.TaskRows {
 
 // DataSettings returns d with the row layout that the objective needs. Each error begins with its key.
 func (s Settings) DataSettings(d data.Settings) (data.Settings, error) {
-	d, pairs := s.withRowLayout(d), s.objective().pairs
+	d, pairs := s.withRowLayout(d), s.UsesPairs()
 	if s.Infers() { // any layout can be evaluated
 		return d, nil
 	}

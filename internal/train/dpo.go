@@ -34,6 +34,12 @@ var dpoObjective = objective{
 	pairs: true,
 	score: heldOutLoss,
 	check: Settings.checkDPO,
+	driftKey: func(s Settings) string {
+		if s.DPO.LossType == preference.ORPO { // its beta weighs the odds ratio
+			return ""
+		}
+		return "train.dpo.beta"
+	},
 	rows: func(_ Settings, d data.Settings) data.Settings {
 		if d.Rows == "" || d.Rows == data.FormatAuto {
 			d.Rows = preferenceRows
@@ -60,13 +66,9 @@ func adviseDPO(w Work, d *data.Data, p *fsdp.Plan, pretrained bool, log func(str
 	}
 }
 
-func (s Settings) hasReferencePass() bool {
-	return preference.HasReferencePass(s.Objective, s.DPO.LossType)
-}
-
 func (s Settings) checkDPO(selected bool) (errs []error) {
 	unused := "has no effect, because train.objective is " + s.objective().name + "; set that to dpo, or remove the key"
-	if s.IsGRPO() {
+	if s.UsesRewards() {
 		unused = "does not apply to train.objective: grpo, whose KL term is train.grpo.beta, and which has no supervised term; remove the key"
 	}
 	if selected && !(s.DPO.Beta > 0) {

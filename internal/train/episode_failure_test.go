@@ -161,7 +161,7 @@ func TestGRPOSettingsOfToolsAndKL(t *testing.T) {
 	} {
 		s := Settings{Objective: objectiveGRPO, GRPO: grpo.Settings{Rewards: []string{"json"}}}
 		change(&s)
-		if errs := s.checkGRPO(s.IsGRPO()); len(errs) != 1 || !strings.HasPrefix(errs[0].Error(), want) {
+		if errs := s.checkGRPO(s.UsesRewards()); len(errs) != 1 || !strings.HasPrefix(errs[0].Error(), want) {
 			t.Errorf("got %q, want %q", errs, want)
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/decode"
-	"github.com/gofsdp/gofsdp/internal/train/drift"
 	"github.com/gofsdp/gofsdp/internal/train/forgetting"
 )
 
@@ -20,7 +19,7 @@ func (r *Run) checkGeneralPrompts(log func(string, ...any)) {
 	if !s.Replay && !s.Drift {
 		return
 	}
-	s.Training = drift.Training{Objective: w.Train.objective().name, DPOLoss: w.Train.DPO.LossType}
+	s.Training = w.Train.DriftTraining()
 	s.Training.ContinuesAdapter = r.Model.adapter != nil
 	if s.Replay {
 		s.Training.ReplayExamples, _ = r.Data.Train.Replayed()

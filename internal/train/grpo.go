@@ -19,6 +19,7 @@ var grpoObjective = objective{
 	usesRewards:     true,
 	evaluatesExport: true,
 	score:           heldOutScore{name: "reward", unit: "held-out prompt", higherIsBetter: true},
+	driftKey:        func(Settings) string { return "train.grpo.beta" },
 	check:           Settings.checkGRPO,
 	rows:            Settings.PromptRows,
 	plan:            Settings.planGRPO,

@@ -26,9 +26,6 @@ const (
 	agentPrefillRows = 192
 )
 
-// IsGRPO reports whether the objective is grpo. To learn what an objective does, ask Generates or UsesRewards.
-func (s Settings) IsGRPO() bool { return s.Objective == objectiveGRPO }
-
 // isSet reports whether v is neither its key's default nor, as in settings built in Go, zero.
 func isSet[T comparable](v, byDefault T) bool { return v != byDefault && v != *new(T) }
 

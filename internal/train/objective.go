@@ -5,18 +5,23 @@ import (
 
 	"github.com/gofsdp/gofsdp/fsdp"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/train/drift"
+	"github.com/gofsdp/gofsdp/internal/train/preference"
 )
 
-// objective describes one value of train.objective. Other code reads its fields, and never its name.
+// objective describes one value of train.objective. Other code reads its fields; a test in internal/rules bans comparing its name.
 type objective struct {
 	name string
 
-	pairs           bool // its rows are preference pairs
+	supervised      bool // see Settings.Supervised
+	pairs           bool // see Settings.UsesPairs
 	generates       bool // see Settings.Generates
 	usesRewards     bool // see Settings.UsesRewards
 	evaluatesExport bool // its updates are so small that rounding can undo them; see Settings.EvaluatesExport
 	score           heldOutScore
 
+	// driftKey returns the key whose value keeps the model close to its start, or "". It may be nil.
+	driftKey func(s Settings) string
 	// check validates the objective's own keys, which must be unset unless it is selected. It may be nil.
 	check func(s Settings, selected bool) []error
 	// rows returns d with the objective's row layout. If it is nil, d decides.
@@ -46,6 +51,27 @@ func (s Settings) objective() *objective {
 		}
 	}
 	return objectives[0]
+}
+
+// Supervised reports whether the objective imitates the text of its rows. The others compare the
+// log-probabilities of replies, so they take no dropout, no replay, and a far lower rate.
+func (s Settings) Supervised() bool { return s.objective().supervised }
+
+// UsesPairs reports whether the objective's rows are preference pairs, whose loss s.DPO describes.
+func (s Settings) UsesPairs() bool { return s.objective().pairs }
+
+// HasReferencePass reports whether the run first computes the log-probabilities of all pairs under the initial weights.
+func (s Settings) HasReferencePass() bool {
+	return s.UsesPairs() && preference.Of(s.DPO.LossType).Reference
+}
+
+// DriftTraining returns the part of drift.Training that follows from the objective.
+func (s Settings) DriftTraining() drift.Training {
+	t := drift.Training{Known: true, Supervised: s.Supervised()}
+	if key := s.objective().driftKey; key != nil {
+		t.Key = key(s)
+	}
+	return t
 }
 
 // Generates reports whether the objective trains on completions that it samples in each step, as

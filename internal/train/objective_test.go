@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/internal/train/drift"
+	"github.com/gofsdp/gofsdp/internal/train/preference"
 )
 
 func TestObjectiveTableMatchesSetting(t *testing.T) {
@@ -23,6 +25,19 @@ func TestObjectiveTableMatchesSetting(t *testing.T) {
 	field, _ := reflect.TypeFor[Settings]().FieldByName("Objective")
 	if allowed := strings.Split(field.Tag.Get("enum"), ","); !slices.Equal(names, allowed) || names[0] != field.Tag.Get("default") {
 		t.Errorf("the table has %v, but train.objective allows %v, with the default %s", names, allowed, field.Tag.Get("default"))
+	}
+}
+
+func TestDriftRemedyNamesTheObjectivesKey(t *testing.T) {
+	for want, s := range map[drift.Training]Settings{
+		{Known: true, Supervised: true}:       {},
+		{Known: true, Key: "train.dpo.beta"}:  {Objective: objectiveDPO},
+		{Known: true}:                         {Objective: objectiveDPO, DPO: DPO{LossType: preference.ORPO}},
+		{Known: true, Key: "train.grpo.beta"}: {Objective: objectiveGRPO},
+	} {
+		if got := s.DriftTraining(); got != want {
+			t.Errorf("%s %s: got %+v, want %+v", s.Objective, s.DPO.LossType, got, want)
+		}
 	}
 }
 

@@ -5,7 +5,7 @@ package train
 // EvaluatesFirst reports whether a run evaluates before its first step. hasSources says that its
 // held-out data is divided by data.sources. Forgetting and rewards mean little without their initial values.
 func (s Settings) EvaluatesFirst(hasSources bool) bool {
-	needsBaseline := s.objective().pairs && !s.hasReferencePass() // the initial model already ranks pairs
+	needsBaseline := s.UsesPairs() && !s.HasReferencePass() // the initial model already ranks pairs
 	return s.EvalFirst || hasSources || s.UsesRewards() || needsBaseline
 }
 

@@ -1,7 +1,6 @@
 package train
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -111,7 +110,7 @@ func (s Settings) Check() []error {
 	if !s.padsSteps() && !s.Generates() && s.MicroBatch > 0 && s.Batch%s.MicroBatch != 0 {
 		bad("train.micro_batch: %d does not divide train.batch (%d)", s.MicroBatch, s.Batch)
 	}
-	if s.LoRA.Dropout > 0 && cmp.Or(s.Objective, "sft") != "sft" {
+	if s.LoRA.Dropout > 0 && !s.Supervised() {
 		bad("train.lora.dropout: would add noise to the log-probabilities that %s compares; remove the key", s.Objective)
 	}
 	if s.Warmup > 0 && s.WarmupRatio > 0 {

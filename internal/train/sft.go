@@ -12,9 +12,10 @@ import (
 
 // sftObjective is supervised training.
 var sftObjective = objective{
-	name:  "sft",
-	score: heldOutLoss,
-	check: Settings.checkSFT,
+	name:       "sft",
+	supervised: true,
+	score:      heldOutLoss,
+	check:      Settings.checkSFT,
 	rows: func(s Settings, d data.Settings) data.Settings {
 		d.SharePrefixes = d.SharePrefixes && !s.MeansExamples() // a shared target would need two weights
 		return d

@@ -65,7 +65,7 @@ func (c rowCopies) apply(h head, first int, values []float32) {
 // checkStopTokens finds untrained tokens that end the data's replies. It plans their
 // initialization if train.init_stop_tokens is set, and warns otherwise.
 func (r *Run) checkStopTokens(log func(string, ...any)) {
-	if r.Model.weights == nil || len(r.Data.StopTokens()) == 0 || r.Work.Resuming && !r.Work.Train.hasReferencePass() {
+	if r.Model.weights == nil || len(r.Data.StopTokens()) == 0 || r.Work.Resuming && !r.Work.Train.HasReferencePass() {
 		return
 	} else if r.Work.Resuming { // only for the reference model of Resume.NewPairs
 		log = orDiscard(nil)

@@ -102,7 +102,7 @@ func compareTensors(t *testing.T, what string, got, want map[string][]float32) {
 
 func checkAgainstTRL(t *testing.T, r *Run, want trlResult) {
 	for i, ours := range tokenizedPairs(r.Data.Train) {
-		if !r.Work.Train.hasReferencePass() {
+		if !r.Work.Train.HasReferencePass() {
 			break // TRL has trained on its own tokens
 		}
 		theirs := want.Pairs[i]
@@ -135,7 +135,7 @@ func checkAgainstTRL(t *testing.T, r *Run, want trlResult) {
 			if i == 0 && name == "rewards/accuracies" {
 				continue // all margins are zero, or rounding errors
 			}
-			if strings.HasPrefix(name, "logps/") && !r.Work.Train.hasReferencePass() {
+			if strings.HasPrefix(name, "logps/") && !r.Work.Train.HasReferencePass() {
 				continue // TRL's are then per token, like the rewards
 			}
 			worst = max(worst, difference)

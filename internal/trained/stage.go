@@ -58,7 +58,7 @@ const oldRecordNote = "the model was trained with a prompt template, which only 
 // train.objective, the rows decide between examples and pairs. It fails if the stage needs a prompt of training that is not known.
 func (m Model) Inherit(ctx context.Context, cfg config.Config, open []string) (s Stage, _ error) {
 	s.Values = m.mediaLimits(cfg.Data, open)
-	if p := m.dropout(cfg); p > 0 && cfg.Train.Objective == "sft" {
+	if p := m.dropout(cfg); p > 0 && cfg.Train.Supervised() {
 		s.Values[DropoutKey] = fmt.Sprint(p)
 	}
 	if m.splitByWording() { // with another hash, the stage would hold out rows that the model was trained on

@@ -98,7 +98,7 @@ func (m Model) templates(d *dataset) map[string]string {
 	case d.hasColumns(earlier.Prompt) && reads(earlier.Prompt, names.Prompt) && (isChat(earlier.Prompt) || !d.holdsChats(names.Prompt)):
 		values[PromptKey], values[eachKey] = earlier.Prompt, earlier.Each
 	case earlier.Prompt == "" && isChat(earlier.Completion) && d.hasColumns(earlier.Completion) && !d.train.Generates() &&
-		own.Template.Completion+own.Template.Chosen == "" && d.train.Objective != "dpo":
+		own.Template.Completion+own.Template.Chosen == "" && !d.train.UsesPairs():
 		return map[string]string{completionKey: earlier.Completion} // whole chats
 	default:
 		return nil
@@ -111,7 +111,7 @@ func (m Model) templates(d *dataset) map[string]string {
 		values[chosenKey], values[rejectedKey] = earlier.Chosen, earlier.Rejected
 	case mapping.Rejected != "":
 		values[chosenKey], values[rejectedKey] = m.separated(mapping.Answer), m.separated(mapping.Rejected)
-	case d.train.Objective == "dpo":
+	case d.train.UsesPairs():
 		return nil
 	case keepsAnswer && d.hasColumns(earlier.Completion):
 		values[completionKey] = earlier.Completion
@@ -135,7 +135,7 @@ func (m Model) separated(answer string) string {
 	return answer
 }
 
-func (d *dataset) mayHavePairs() bool { return d.train.Objective == "" || d.train.Objective == "dpo" }
+func (d *dataset) mayHavePairs() bool { return d.train.Objective == "" || d.train.UsesPairs() }
 
 // layout returns the columns that the stage would read without templates.
 func (d *dataset) layout() (names columns.Names) {

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/export/serving"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/internal/train"
 )
 
 const datasetPrefix = "hf://datasets/"
@@ -137,14 +138,15 @@ func datasetCommit(id, revision string, r *record.Run) string {
 }
 
 func settingsTable(settings map[string]string, r *record.Run) string {
-	shown, grpo := map[string]string{}, settings["train.objective"] == "grpo"
+	trainer := train.Settings{Objective: settings["train.objective"]}
+	shown, grpo := map[string]string{}, trainer.Generates()
 	for _, key := range shownSettings {
 		value := strings.Join(list(settings[key]), " ")
 		rank, _ := strconv.Atoi(settings["train.lora.rank"])
 		if key == "train.lora.alpha" && value == "0" {
 			value = strconv.Itoa(2 * rank)
 		}
-		unused := strings.HasPrefix(key, "train.dpo.") && settings["train.objective"] != "dpo" ||
+		unused := strings.HasPrefix(key, "train.dpo.") && !trainer.UsesPairs() ||
 			strings.HasPrefix(key, "train.grpo.") && !grpo || key == "train.batch" && grpo ||
 			strings.HasPrefix(key, "train.lora.") && r.Model.AdapterParameters == 0 ||
 			key == "train.dpo.simpo_gamma" && settings["train.dpo.loss_type"] != "simpo" ||
@@ -179,8 +181,8 @@ func formatSettings(settings map[string]string) string {
 
 func (t *Training) results(r *record.Run) string {
 	out := fmt.Sprintf("These are the weights of step %d", r.ExportedStep)
-	measure := "loss"
-	if t.objective == "grpo" {
+	trainer, measure := train.Settings{Objective: t.objective}, "loss"
+	if trainer.UsesRewards() {
 		measure = "reward"
 	}
 	switch steps, _ := r.Figures.Steps.Get(); {
@@ -194,7 +196,7 @@ func (t *Training) results(r *record.Run) string {
 	out += "\n\n" + caveats(r)
 	if loss, ok := r.Figures.HeldOutLoss.Get(); ok {
 		unit := "token"
-		if t.objective == "dpo" {
+		if trainer.UsesPairs() {
 			unit = "pair"
 		}
 		if r.Resumable && r.ExportedStep != r.BestStep {

@@ -22,7 +22,7 @@ func (c *Chooser) chooseRate(m *Model, unfreezes bool) {
 	}
 	if c.cfg.Train.DPO.LossType == preference.ORPO {
 		rate, purpose = learningrate.ORPO(rate), "ORPO of"
-	} else if c.cfg.Train.Objective == dpo {
+	} else if c.cfg.Train.UsesPairs() {
 		rate, purpose = learningrate.DPO(rate), "DPO of"
 	}
 	c.set("train.lr", rate, "for %s a model of this size; cosine decay", purpose)

@@ -41,7 +41,7 @@ func findOpen(cfg config.Config, given map[string]config.Source, complete bool) 
 	o := Open{Given: given, Complete: complete, Omitted: stepsize.Omitted(cfg, given)}
 	o.Free, o.Unset = autoplan.Free(cfg, given), autoplan.Unset(cfg, given)
 	o.Defaults = slices.DeleteFunc(cfg.Omitted(given), func(key string) bool {
-		return complete && (key != "train.lr" || cfg.Train.Objective == "sft") || key != stepsize.LengthKey && o.Omitted.Has(key)
+		return complete && (key != "train.lr" || cfg.Train.Supervised()) || key != stepsize.LengthKey && o.Omitted.Has(key)
 	})
 	if !complete {
 		o.Inherits = trained.OpenKeys(cfg, given)

@@ -16,7 +16,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/planner/hardware"
 	"github.com/gofsdp/gofsdp/internal/planner/predict"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
-	"github.com/gofsdp/gofsdp/internal/train/preference"
 )
 
 // Storage is where weights or results are kept.
@@ -180,7 +179,7 @@ func (e *estimator) training(g autoplan.GenerationTime) {
 		e.out.meanReply, detail = r.MeanReply, fmt.Sprintf(", including %s of generation", predict.FormatSeconds(e.Chosen.Prediction.Rollout))
 		laterRounds := max(e.Config.Train.GRPO.MaxSamplingRounds-1, 0)
 		e.out.MaxResampling = float64(e.steps*laterRounds) * e.Chosen.Prediction.Rollout
-	} else if t := e.Config.Train; preference.HasReferencePass(t.Objective, t.DPO.LossType) {
+	} else if e.Config.Train.HasReferencePass() {
 		reference := e.forwardOn(e.Workload(), e.volume.TrainPacks) + e.forward(e.volume.HeldOutPacks)
 		seconds, detail = seconds+reference, fmt.Sprintf(", and %s for DPO's reference pass", Format(reference))
 	} else if g.Replay > 0 {

@@ -49,7 +49,7 @@ func TestWarning(t *testing.T) {
 		{record.Drift{ThinkingBefore: 15, ThinkingAfter: 14}, ""},
 		{record.Drift{ThinkingBefore: 15, ThinkingAfter: 7}, "no longer starts to think"},
 	} {
-		got := Warning(c.drift, Training{Objective: "sft"})
+		got := Warning(c.drift, Training{Known: true, Supervised: true})
 		if !strings.Contains(got, c.want) || strings.HasSuffix(got, "train again") != (c.want != "") {
 			t.Errorf("%+v: got %q, want %q", c.drift, got, c.want)
 		}
@@ -78,12 +78,12 @@ func TestWarningSeparatesMeasuredModels(t *testing.T) {
 
 func TestWarningListsTheRemediesThatApply(t *testing.T) {
 	for training, want := range map[Training][]string{
-		{}:                 {"supervised", "DPO or GRPO"},
-		{Objective: "sft"}: {"--replay"},
-		{Objective: "sft", ReplayExamples: 36, ReplayPrompts: 36}:    {"raise data.replay", "train.lr"},
-		{Objective: "sft", ReplayExamples: 1096, ReplayPrompts: 137}: {"data.replay_prompts", "train.lr"},
-		{Objective: "dpo", ContinuesAdapter: true}:                   {"earlier stage", "train.dpo.beta", "train.lr"},
-		{Objective: "grpo"}: {"train.grpo.beta", "train.lr"},
+		{}:                              {"supervised", "DPO or GRPO"},
+		{Known: true, Supervised: true}: {"--replay"},
+		{Known: true, Supervised: true, ReplayExamples: 36, ReplayPrompts: 36}:    {"raise data.replay", "train.lr"},
+		{Known: true, Supervised: true, ReplayExamples: 1096, ReplayPrompts: 137}: {"data.replay_prompts", "train.lr"},
+		{Known: true, Key: "train.dpo.beta", ContinuesAdapter: true}:              {"earlier stage", "train.dpo.beta", "train.lr"},
+		{Known: true, Key: "train.grpo.beta"}:                                     {"train.grpo.beta", "train.lr"},
 	} {
 		_, got := SplitWarning(Warning(record.Drift{ThinkingBefore: 1}, training))
 		if !slices.EqualFunc(got, want, strings.Contains) {

@@ -41,12 +41,6 @@ func Of(lossType string) Loss {
 	return losses[Sigmoid]
 }
 
-// HasReferencePass reports whether a run with this train.objective and train.dpo.loss_type first
-// computes the log-probabilities of all pairs under the initial weights.
-func HasReferencePass(objective, lossType string) bool {
-	return objective == "dpo" && Of(lossType).Reference
-}
-
 // logistic returns −log σ(x), and scale times its derivative.
 func logistic(x, scale float64) (loss, slope float64) {
 	return max(-x, 0) + math.Log1p(math.Exp(-math.Abs(x))), -scale / (1 + math.Exp(x))
