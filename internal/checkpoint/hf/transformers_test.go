@@ -65,7 +65,7 @@ func TestTransformersReadsWhatIsWritten(t *testing.T) {
 	x := exportFrom(t, map[string]string{"README.md": "---\nlicense: other\nlicense_name: 1.0\nlicense_link: LICENSE\n---\n", "LICENSE": "terms"})
 	base, err := modelcard.ReadBase("models--acme--base/snapshots/"+strings.Repeat("0", 40), x.From)
 	check(t, err)
-	x.Extra = modelcard.Files(modelcard.Merged, base,
+	x.Extra = modelcard.Files(modelcard.Export{Kind: modelcard.Merged, Model: x, ReadFile: func(string) []byte { return nil }}, base,
 		modelcard.Describe(map[string]string{"data.path": "[hf://datasets/acme/rows]"}, &record.Run{ExportedStep: 1}))
 	write("card", "acme/base", "with a model card", x)
 
