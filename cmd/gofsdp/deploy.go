@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -18,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/cluster/submit"
 	"github.com/gofsdp/gofsdp/internal/preflight/bundle"
+	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
 	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 )
 
@@ -154,20 +156,26 @@ func (c *deployLintCommand) Run(a *app) (err error) {
 }
 
 type deployPackageCommand struct {
-	WorkingDir string   `placeholder:"DIR" help:"Directory to include, without hidden files and runs. Relative model and data paths resolve inside it."`
+	Config string `arg:"" optional:"" help:"Configuration file. The package then has only the files that its job reads."`
+	changed
+	WorkingDir string   `placeholder:"DIR" help:"Directory in which relative model and data paths resolve (with a config, by default this one). Without a config, all of it is included but hidden and git-ignored files and runs."`
 	Exclude    []string `sep:"none" placeholder:"PATH" help:"File, directory or pattern such as '*.log', relative to --working-dir, to leave out. Repeatable."`
-	Include    []string `sep:"none" placeholder:"PATH" help:"Hidden file or directory, relative to --working-dir, to include. Repeatable."`
+	Include    []string `sep:"none" placeholder:"PATH" help:"Further file or directory to include, relative to --working-dir, or a file to include although it looks like a credential. Repeatable."`
 	Binary     string   `placeholder:"FILE" help:"linux/amd64 build of gofsdp to include (default: this program, or else gofsdp-linux-amd64 beside it)."`
 	Out        string   `short:"o" xor:"destination" placeholder:"FILE" help:"Zip file to write (default: gofsdp-DIGEST.zip)."`
 	Upload     string   `xor:"destination" placeholder:"URL" help:"Upload to this Ray dashboard instead of writing a file."`
+	DryRun     bool     `help:"List the files, and write nothing."`
 }
 
 // Run prints the package's path or URI, and everything else to standard error.
 func (c *deployPackageCommand) Run(a *app) error {
-	options := bundle.Options{Binary: c.Binary, WorkingDir: c.WorkingDir, Exclude: c.Exclude, Include: c.Include}
-	files, err := workload.NewPackage(options, c.Out, a.err)
+	files, err := c.selectFiles(a)
 	if err != nil {
 		return exit.User(err)
+	}
+	if c.DryRun {
+		files.WriteList(a.out)
+		return nil
 	}
 	if c.Upload == "" {
 		path, err := workload.WritePackage(a.ctx, files, c.Out)
@@ -189,4 +197,27 @@ func (c *deployPackageCommand) Run(a *app) error {
 	a.printf("%s\n", uri)
 	fmt.Fprintf(a.err, "Ray keeps it for 10 minutes; next: gofsdp deploy render CONFIG --ray-cluster NAME --package %s\n", uri)
 	return nil
+}
+
+func (c *deployPackageCommand) selectFiles(a *app) (*bundle.Bundle, error) {
+	o := bundle.Options{Binary: c.Binary, WorkingDir: c.WorkingDir, Exclude: c.Exclude, Include: c.Include}
+	if c.Config == "" && (len(c.Set) > 0 || c.Cluster != "") {
+		return nil, errors.New("--set and --cluster change a config; name its file, or leave them out")
+	} else if c.Config == "" {
+		return workload.NewPackage(o, c.Out, a.err)
+	}
+	cfg, _, err := configured{c.Config, c.changed}.load(a)
+	if err != nil {
+		return nil, err
+	}
+	o.WorkingDir = cmp.Or(o.WorkingDir, ".")
+	files, err := workload.NewPackage(inputs.Select(cfg, o), c.Out, a.err)
+	if err != nil {
+		return nil, err
+	}
+	warnings, err := submit.CheckInputs(cfg, o.WorkingDir, files)
+	for _, warning := range warnings {
+		a.notef("warning: %s", warning)
+	}
+	return files, err
 }

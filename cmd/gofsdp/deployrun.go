@@ -42,9 +42,10 @@ type deployRunCommand struct {
 	kubeFlags
 	fetchFlags
 	Exclude []string `group:"upload" sep:"none" placeholder:"PATTERN" help:"Files below the config's inputs to leave out of the upload. Repeatable."`
+	Include []string `group:"upload" sep:"none" placeholder:"PATH" help:"File or directory to upload besides the config's inputs, or a file to upload although it looks like a credential. Repeatable."`
 	NoCheck bool     `group:"upload" help:"Do not check the model, the data and run.name from this machine first."`
 	Retry   bool     `group:"failures" help:"Submit a failed job again on the cluster that was kept, where it resumes."`
-	DryRun  bool     `group:"cluster" help:"Print the RayJob, and its predicted time to standard error, without contacting the cluster."`
+	DryRun  bool     `group:"cluster" help:"Print the RayJob, and its upload and predicted time to standard error, without contacting the cluster."`
 }
 
 // Run exits with the run's exit code.
@@ -63,7 +64,7 @@ func (c *deployRunCommand) Run(a *app) error {
 	}
 	return run(a.ctx, rayjob.Request{
 		Config: cfg, Binding: binding, Render: deploy.Options(c.renderFlags), Kubeconfig: c.Kubeconfig, Context: c.Context,
-		FetchOptions: rayjob.FetchOptions(c.fetchFlags), Exclude: c.Exclude, NoCheck: c.NoCheck, Retry: c.Retry,
+		FetchOptions: rayjob.FetchOptions(c.fetchFlags), Exclude: c.Exclude, Include: c.Include, NoCheck: c.NoCheck, Retry: c.Retry,
 	}, a.out, a.err)
 }
 

@@ -14,12 +14,14 @@ type submitCommand struct {
 	configured
 	spread
 	rayAddress
-	WorkingDir string   `placeholder:"DIR" help:"Directory to upload, without run.storage_path and the hidden files that the config does not name. Relative model and data paths resolve inside it."`
+	WorkingDir string   `placeholder:"DIR" help:"Directory in which relative model and data paths resolve. The files that the job reads are uploaded from it."`
 	Exclude    []string `sep:"none" placeholder:"PATH" help:"File, directory or pattern such as '*.log', relative to --working-dir, to leave out of the upload; may be repeated."`
+	Include    []string `sep:"none" placeholder:"PATH" help:"File or directory, relative to --working-dir, to upload besides the config's inputs, or a file to upload although it looks like a credential; may be repeated."`
 	Binary     string   `placeholder:"FILE" help:"linux/amd64 build of gofsdp to run on the cluster (default: this program, or else gofsdp-linux-amd64 beside it)."`
 	Env        []string `sep:"none" placeholder:"NAME=VALUE" help:"Environment variable for all processes of the run; may be repeated. Every dashboard user can read it."`
 	ID         string   `name:"id" placeholder:"ID" help:"Ray submission ID (default: a random one)."`
 	NoWait     bool     `help:"Exit once the job is submitted."`
+	DryRun     bool     `help:"List the upload, without contacting the cluster."`
 }
 
 // rayAddress is the flag of commands that call a Ray cluster.
@@ -34,7 +36,7 @@ func (c *submitCommand) Run(a *app) (err error) {
 	}
 	r := submit.Request{
 		Set: c.Set, ID: c.ID, Env: c.Env, Warn: a.err,
-		Files: bundle.Options{Binary: c.Binary, WorkingDir: c.WorkingDir, Exclude: c.Exclude},
+		Files: bundle.Options{Binary: c.Binary, WorkingDir: c.WorkingDir, Exclude: c.Exclude, Include: c.Include},
 	}
 	for _, flag := range c.assignments() {
 		r.Set = append(r.Set, flag.text)
@@ -49,6 +51,9 @@ func (c *submitCommand) Run(a *app) (err error) {
 		if r.Cluster, err = rereadConfig(c.Cluster); err != nil {
 			return err
 		}
+	}
+	if c.DryRun {
+		return r.Preview(a.out)
 	}
 	client, err := submit.Connect(c.Address)
 	if err != nil {

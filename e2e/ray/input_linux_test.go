@@ -20,7 +20,7 @@ func (s *suite) badClientInput(t *testing.T) {
 		{"GCSPort", submit + "--address head:6379", `does not serve HTTP.*8265`},
 		{"WrongToken", "RAY_AUTH_TOKEN=wrong " + submit, `rejected the token; set RAY_AUTH_TOKEN`},
 		{"NoToken", "RAY_AUTH_TOKEN= " + submit, `requires a token; set RAY_AUTH_TOKEN`},
-		{"UploadTooLarge", submit + "--working-dir large", `(?s)limit of 100 MiB.*corpus.bin.*put large inputs on S3`},
+		{"UploadTooLarge", submit + "--working-dir large --include corpus.bin", `(?s)limit of 100 MiB.*corpus.bin.*put large inputs on S3`},
 		{"NoWorkingDir", "cd project; /opt/gofsdp/gofsdp submit smollm.yaml", `smollm.yaml:3: data.path: text.jsonl is not in the upload.*--working-dir`},
 		{"UnknownJob", "/opt/gofsdp/gofsdp job status typo", `has no job "typo"`},
 		{"LaunchOutsideRay", "/opt/gofsdp/gofsdp launch project/random.yaml", `use gofsdp submit`},

@@ -13,9 +13,11 @@ import (
 
 	rayv1 "github.com/ray-project/kuberay/ray-operator/apis/ray/v1"
 
+	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/cluster/submit"
+	"github.com/gofsdp/gofsdp/internal/preflight/bundle"
 	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
 	"github.com/gofsdp/gofsdp/ray"
 )
@@ -132,13 +134,19 @@ func (f *follower) start(ctx context.Context) (*head, []string, error) {
 	return h, nil, nil
 }
 
+func (r Request) upload(cfg *config.Config) bundle.Options {
+	o := inputs.Upload(cfg, ".", r.Exclude)
+	o.Include = r.Include
+	return o
+}
+
 // submission returns the upload and the Ray job for a RayJob's config. Only the files that
 // the config names leave this machine.
 func submission(j *job, r Request) submit.Request {
 	text, cfg := []byte(j.configText()), j.config()
 	request := submit.Request{
 		Config: cfg, File: submit.ConfigFile{Name: "run.yaml", Text: text}, PartsDir: j.partsDir(),
-		Files: inputs.Upload(cfg, ".", r.Exclude), SharedCluster: !j.ownsCluster(),
+		Files: r.upload(cfg), SharedCluster: !j.ownsCluster(),
 	}
 	request.Files.Binary = r.Binary
 	request.Files.Target = j.binaryTarget(cfg)

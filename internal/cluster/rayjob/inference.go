@@ -12,10 +12,11 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/videofile"
 	"github.com/gofsdp/gofsdp/internal/inference"
 	"github.com/gofsdp/gofsdp/internal/preflight"
+	"github.com/gofsdp/gofsdp/internal/preflight/bundle"
 	"github.com/gofsdp/gofsdp/internal/preflight/workload"
 )
 
-// Preview prints the manifest that Run would create to out, and its warnings and predicted time to
+// Preview prints the manifest that Run would create to out, and its warnings, upload and predicted time to
 // warn. It contacts no cluster.
 func Preview(ctx context.Context, r Request, out, warn io.Writer) error {
 	onS3, err := checkRemoteInputs(ctx, r)
@@ -30,6 +31,16 @@ func Preview(ctx context.Context, r Request, out, warn io.Writer) error {
 	}
 	for _, warning := range m.Warnings {
 		fmt.Fprintln(warn, "warning:", warning)
+	}
+	if workload.UploadsInputs(r.Render) {
+		files, err := bundle.NewWithoutBinary(r.upload(r.Config))
+		if err == nil {
+			err = files.CheckCredentials()
+		}
+		if err != nil {
+			return exit.User(err)
+		}
+		files.WriteList(warn)
 	}
 	if estimate, err := r.estimate(ctx, onS3); err == nil {
 		estimate.Write(warn)

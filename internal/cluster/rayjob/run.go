@@ -36,6 +36,7 @@ type Request struct {
 	Kubeconfig, Context string
 	FetchOptions
 	Exclude []string // patterns to leave out of the upload
+	Include []string // further paths to upload
 	NoCheck bool     // do not read the model and data on this machine
 	Retry   bool     // submit a failed job again on its cluster
 	// Deliver, if not nil, receives the local run directory of a job that has finished its work.

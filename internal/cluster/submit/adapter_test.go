@@ -84,7 +84,7 @@ func TestCheckRejectsAdapterWithoutBase(t *testing.T) {
 		{"../outside", "", field + ": ../outside is not in the upload"},
 		{"./absent", "", field + ": ./absent does not exist"},
 		{"", "", field + " is empty"},
-		{"$PWD/w/runs/a/model", "", field + ": runs/a/model is not in the upload"},
+		{"$PWD/w/runs/a/model", "", field + ": the upload lacks weights of runs/a/model"},
 		{"./models/m", "--exclude=models", field + ": models/m is not in the upload"},
 		{"./models/m", "--exclude=models/m/model.safetensors", field + ": the upload lacks weights of models/m"},
 		{"./models/m", "--exclude=adapter_model.*", "the upload has no adapter_model.safetensors in tuned"},

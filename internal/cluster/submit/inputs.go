@@ -21,9 +21,9 @@ import (
 	"github.com/gofsdp/gofsdp/model"
 )
 
-// checkInputs verifies that the upload has the config's relative paths, since it is the
+// CheckInputs verifies that the upload has the config's relative paths, since it is the
 // job's working directory. The nodes check absolute paths. dir is --working-dir, or "".
-func checkInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings []string, _ error) {
+func CheckInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings []string, _ error) {
 	var errs []error
 	list := inputs.List(cfg, cmp.Or(dir, "."))
 	for _, in := range list {
@@ -160,7 +160,8 @@ func checkInput(in inputs.Input, dir string, files *bundle.Bundle) (uploaded, ex
 		for _, name := range slices.Sorted(maps.Keys(found)) {
 			below, inside := strings.CutPrefix(name, root+"/")
 			inside = inside || root == "."
-			if inside && !in.Reads(below) && !(found[name] == bundle.Excluded && excludesShards(in, dir, name)) {
+			mayHoldShards := found[name] == bundle.Excluded || found[name] == bundle.Hidden
+			if inside && !in.Reads(below) && !(mayHoldShards && excludesShards(in, dir, name)) {
 				continue
 			}
 			switch status := found[name]; {
@@ -170,6 +171,9 @@ func checkInput(in inputs.Input, dir string, files *bundle.Bundle) (uploaded, ex
 				return nil, nil, fmt.Errorf("%s is a link whose target is missing; restore the target or remove the link", name)
 			case status == bundle.Special && !inside:
 				return nil, nil, fmt.Errorf("%s is not a regular file, so it cannot be uploaded; save its content to a file", name)
+			case status == bundle.Hidden && inside && !bundle.IsHidden(below):
+				return nil, nil, fmt.Errorf("%s is a link to a hidden path, so the job would lack it%s", name,
+					text.Remedies("upload it with --include "+text.ShellJoin(name), "leave it out with --exclude "+text.ShellJoin("./"+name)))
 			case status == bundle.Excluded:
 				excluded, leftOut = append(excluded, name), true
 			case status == bundle.Omitted:

@@ -95,7 +95,6 @@ func TestCheckRejectsMissingInputs(t *testing.T) {
 		"data.path=images":                          "data.path: images has no file that this key reads",
 		"data.path=../w/rows.jsonl":                 "must be inside --working-dir",
 		"data.path=program":                         "must be inside --working-dir",
-		"model=runs/a/model":                        "must be outside run.storage_path",
 		"--exclude=*.jsonl":                         "data.path: rows.jsonl is not in the upload",
 		"model=models/m --exclude=*.safetensors":    "--exclude leaves out the weights of models/m",
 		"model=models/m --exclude=config.j*":        "the upload has no models/m/config.json",
@@ -145,6 +144,21 @@ func TestCheckRejectsDirectoryThatWouldBeReadTwice(t *testing.T) {
 	}
 }
 
+func TestCheckRejectsInputBehindLinkToHiddenPath(t *testing.T) {
+	enterProject(t)
+	writeFile(t, "w/.private/c.jsonl", nil)
+	if err := os.Symlink("../.private/c.jsonl", "w/parts/c.jsonl"); err != nil {
+		t.Fatal(err)
+	}
+	r := request(t, "data.path=parts")
+	wantError(t, r.Check(), exit.Usage, "upload it with --include parts/c.jsonl")
+	r.Files.Include = []string{"parts/c.jsonl"}
+	var list strings.Builder
+	if err := r.Preview(&list); err != nil || !strings.Contains(list.String(), "  parts/c.jsonl\n") {
+		t.Errorf("got %v and the list:\n%s", err, &list)
+	}
+}
+
 func TestCheckAcceptsAndWarns(t *testing.T) {
 	enterProject(t)
 	for words, want := range map[string]string{
@@ -181,9 +195,7 @@ func TestUploadOfInputsOnly(t *testing.T) {
 		"data.path=random data.chat_template=models/m":      "models/m/config.json models/m/tokenizer.json models/m/tokenizer_config.json",
 		"data.tokenizer=models/m/tokenizer.json model=tiny": "models/m/config.json models/m/tokenizer.json models/m/tokenizer_config.json rows.jsonl",
 	} {
-		r := request(t, words)
-		selectInputs(&r)
-		_, files, err := r.prepare()
+		_, files, err := request(t, words).prepare()
 		if err != nil {
 			t.Fatalf("%s: %v", words, err)
 		}

@@ -83,7 +83,7 @@ func TestCheckOfRewards(t *testing.T) {
 		r := request(t, "train.objective=grpo train.grpo.rewards="+words)
 		r.Warn = &got
 		fmt.Fprint(&got, "error: ", r.Check())
-		if !strings.Contains(strings.Replace(got.String(), "left out hidden files: .env, parts/.#a.jsonl\n", "", 1), want) {
+		if !strings.Contains(got.String(), want) {
 			t.Errorf("%s: got %q, want %q", words, &got, want)
 		}
 	}

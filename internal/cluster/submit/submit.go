@@ -68,6 +68,15 @@ func (r Request) Check() error {
 	return exit.User(err)
 }
 
+// Preview lists the files that Submit would upload. It contacts no cluster.
+func (r Request) Preview(out io.Writer) error {
+	_, files, err := r.prepare()
+	if err == nil {
+		files.WriteList(out)
+	}
+	return exit.User(err)
+}
+
 // Submit uploads the run and starts its launcher as a Ray job.
 func Submit(ctx context.Context, c *ray.Client, r Request, out io.Writer) (Job, error) {
 	spec, files, err := r.prepare()
@@ -159,20 +168,19 @@ func (r Request) prepare() (spec ray.JobSpec, files *bundle.Bundle, err error) {
 		spec.RuntimeEnv.Other = map[string]any{"pip": pip}
 	}
 	o := r.Files
-	spec.Entrypoint, o.Files = r.entrypoint()
-	o.Omit = slices.Concat(o.Omit, inputs.Outputs(r.Config))
-	if o.WorkingDir != "" && o.Only == nil {
-		o.Include = inputs.Hidden(r.Config, o.WorkingDir)
+	if o.Only == nil {
+		o = inputs.Select(r.Config, o)
 	}
+	spec.Entrypoint, o.Files = r.entrypoint()
 	if files, err = bundle.New(o); err != nil {
 		return spec, nil, err
 	}
-	warnings, err := checkInputs(r.Config, o.WorkingDir, files)
+	warnings, err := CheckInputs(r.Config, o.WorkingDir, files)
 	if r.Warn != nil {
 		for _, warning := range slices.Concat(files.Warnings, warnings) {
 			fmt.Fprintln(r.Warn, "warning:", warning)
 		}
-		if note := files.HiddenNote(); note != "" {
+		for _, note := range files.LeftOutNotes() {
 			fmt.Fprintln(r.Warn, note)
 		}
 	}

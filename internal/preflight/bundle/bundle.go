@@ -13,11 +13,14 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/klauspost/compress/flate"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 // BinaryName is the name of the executable at the root of the archive.
@@ -27,11 +30,11 @@ const BinaryName = "gofsdp"
 type Options struct {
 	Binary     string  // a linux/amd64 gofsdp; empty means the running program
 	Target     *Target // that Binary must suit; nil if it is unknown
-	WorkingDir string  // copied to the root of the archive, without hidden files; may be empty
+	WorkingDir string  // copied to the root of the archive, without hidden and git-ignored files; may be empty
 	// Only, unless it is nil, restricts the copy to these clean, slash-separated paths in
-	// WorkingDir, which may be hidden.
+	// WorkingDir, which may be hidden or git-ignored.
 	Only []string
-	// Include lists more such paths, to copy although they are hidden.
+	// Include is the user's list of further paths in WorkingDir. A file that it names may hold a credential.
 	Include []string
 	// Needs, unless it is nil, selects among the files inside the directories of Only, by their names in WorkingDir.
 	Needs func(name string) bool
@@ -49,6 +52,7 @@ type Bundle struct {
 
 	files   map[string]file   // by slash-separated name
 	skipped map[string]Status // entries of the working directory that were left out
+	named   []string          // Options.Include, clean and slash-separated
 }
 
 type file struct {
@@ -71,17 +75,23 @@ func New(o Options) (*Bundle, error) {
 	}
 	b.Warnings = append(warnings, b.Warnings...)
 	b.files[BinaryName] = binary
-	return b, nil
+	return b, b.CheckCredentials()
 }
 
-// NewWithoutBinary is New for a caller that only examines the other files.
+// NewWithoutBinary is New for a caller that only examines the other files. It does not read them.
 func NewWithoutBinary(o Options) (_ *Bundle, err error) {
 	b := &Bundle{files: map[string]file{}, skipped: map[string]Status{}}
 	exclusions := make([]*exclusion, len(o.Exclude))
-	for i, text := range o.Exclude {
-		if exclusions[i], err = parseExclusion(o.WorkingDir, text); err != nil {
+	for i, pattern := range o.Exclude {
+		if exclusions[i], err = parseExclusion(o.WorkingDir, pattern); err != nil {
 			return nil, err
 		}
+	}
+	for _, name := range o.Include {
+		if o.WorkingDir == "" || !filepath.IsLocal(name) || stat(o.WorkingDir, name) == nil {
+			return nil, fmt.Errorf("--include: %s is not in the working directory; give a path relative to that", name)
+		}
+		b.named = append(b.named, filepath.ToSlash(filepath.Clean(name)))
 	}
 	if o.WorkingDir != "" {
 		if err := b.addWorkingDir(o, exclusions); err != nil {
@@ -129,6 +139,15 @@ func (b *Bundle) Sizes() map[string]int64 {
 		}
 	}
 	return sizes
+}
+
+// WriteList lists the user's files with their sizes.
+func (b *Bundle) WriteList(w io.Writer) {
+	sizes := b.Sizes()
+	fmt.Fprintf(w, "the upload has the binary and %s:\n", text.Count(len(sizes), "file"))
+	for _, name := range slices.Sorted(maps.Keys(sizes)) {
+		fmt.Fprintln(w, text.Safef("%11s  %s", text.Bytes(sizes[name]), name))
+	}
 }
 
 // InputBytes returns the size of all files but the binary.

@@ -88,18 +88,22 @@ func (e *exclusion) warning(o Options) string {
 // DeadLinks returns the sorted names of the links that were left out because their targets are missing.
 func (b *Bundle) DeadLinks() []string { return b.leftOut(DeadLink) }
 
-// HiddenNote names the hidden files and directories that were left out. It is empty if there are none.
-func (b *Bundle) HiddenNote() string {
+// LeftOutNotes name the hidden and the git-ignored files and directories that were left out.
+func (b *Bundle) LeftOutNotes() (notes []string) {
 	const maxListed = 10
-	names := b.leftOut(Hidden)
-	if len(names) == 0 {
-		return ""
+	note := func(kind string, reason Status) {
+		names := b.leftOut(reason)
+		list := strings.Join(names[:min(len(names), maxListed)], ", ")
+		if more := len(names) - maxListed; more > 0 {
+			list += fmt.Sprintf(" and %d more", more)
+		}
+		if list != "" {
+			notes = append(notes, text.Safef("left out %s files: %s", kind, list))
+		}
 	}
-	list := strings.Join(names[:min(len(names), maxListed)], ", ")
-	if more := len(names) - maxListed; more > 0 {
-		list += fmt.Sprintf(" and %d more", more)
-	}
-	return text.Safef("left out hidden files: %s", list)
+	note("hidden", Hidden)
+	note("git-ignored", Ignored)
+	return notes
 }
 
 func (b *Bundle) leftOut(reason Status) (names []string) {

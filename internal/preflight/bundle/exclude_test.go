@@ -1,6 +1,7 @@
 package bundle
 
 import (
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -99,26 +100,83 @@ func TestHiddenFilesNeedToBeNamed(t *testing.T) {
 		b, err := New(o)
 		check(t, err)
 		got := strings.Join(slices.DeleteFunc(slices.Clone(hiddenFiles), func(name string) bool { return !b.Contains(name) }), " ")
-		if got != c.want || b.HiddenNote() != "left out hidden files: "+c.leftOut {
-			t.Errorf("including %q: got %q and %q, want %q without %s", c.include, got, b.HiddenNote(), c.want, c.leftOut)
+		if got != c.want || !slices.Equal(b.LeftOutNotes(), []string{"left out hidden files: " + c.leftOut}) {
+			t.Errorf("including %q: got %q and %q, want %q without %s", c.include, got, b.LeftOutNotes(), c.want, c.leftOut)
 		}
 	}
 }
 
 func TestLinksToHiddenFilesNeedToBeNamed(t *testing.T) {
 	o := project(t)
-	write(t, "w/.cache/blob", "weights")
-	links := map[string]string{"env": ".env", "aws": "./.aws", "sub/key": "../.aws/credentials", "sub/code": "../a.py", "weights": ".cache/blob"}
-	for link, target := range links {
-		check(t, os.Symlink(target, "w/"+link))
+	write(t, "home/.cache/huggingface/hub/blob", "weights")
+	write(t, "home/.cache/huggingface/token", "secret")
+	for link, target := range map[string]string{
+		"w/env": ".env", "w/aws": "./.aws", "w/sub/key": "../.aws/credentials", "w/sub/code": "../a.py",
+		"w/weights": "../home/.cache/huggingface/hub/blob", "w/hf": "../home/.cache/huggingface",
+		"w/twice": "../home/aws", "home/aws": "../w/.aws",
+	} {
+		check(t, os.Symlink(target, link))
 	}
 	for include, want := range map[string]string{"": "sub/code weights", "env": "env sub/code weights"} {
 		o.Include = strings.Fields(include)
 		b, err := New(o)
 		check(t, err)
-		got := slices.DeleteFunc([]string{"aws/credentials", "env", "sub/code", "sub/key", "weights"}, func(name string) bool { return !b.Contains(name) })
+		got := slices.DeleteFunc([]string{"aws", "env", "hf", "sub/code", "sub/key", "twice", "weights"}, func(name string) bool { return !b.Contains(name) })
 		if strings.Join(got, " ") != want {
 			t.Errorf("including %q: got %q, want %q", include, got, want)
+		}
+	}
+}
+
+func TestWholeDirectoryFollowsGitignore(t *testing.T) {
+	o := project(t)
+	write(t, "w/.gitignore", "\uFEFF*.py\r\n# logs/a\r\n!/a.py\r\nruns/\r\n")
+	write(t, "w/sub/.gitignore", "logs\n")
+	for _, c := range []struct {
+		only, include []string
+		leftOut       string
+	}{
+		{nil, nil, "data/b.py runs/1/model sub/logs"},
+		{nil, []string{"data", "runs/1"}, "sub/logs"},
+		{[]string{"sub"}, []string{"."}, "data/b.py runs/1/model"},
+		{[]string{"."}, nil, ""},
+	} {
+		o.Only, o.Include = c.only, c.include
+		b, err := New(o)
+		check(t, err)
+		got, notes := strings.Join(slices.DeleteFunc(slices.Clone(projectFiles), b.Contains), " "), strings.Join(b.LeftOutNotes(), "\n")
+		if got != c.leftOut || strings.Contains(notes, "git-ignored") != (got != "") {
+			t.Errorf("only %q with %q left out %q, want %q; the notes are:\n%s", c.only, c.include, got, c.leftOut, notes)
+		}
+	}
+}
+
+func TestCredentialsNeedToBeNamed(t *testing.T) {
+	o := project(t)
+	key := strings.Repeat("Ab3", 20)
+	for content, kind := range map[string]string{
+		"-----BEGIN OPENSSH PRIVATE KEY-----\n" + key:                 "a private key",
+		`{"private_key": "-----BEGIN PRIVATE KEY-----\n` + key + `"}`: "a private key",
+		"users:\n- user:\n    client-key-data: " + key:                "a Kubernetes client's key",
+		"current-context: a\nusers:\n- user:\n    token: " + key:      "a Kubernetes token",
+		"HF_TOKEN=hf_" + key: "a Hugging Face token",
+		"aws_access_key_id = AKIA" + strings.Repeat("A", 16): "an AWS access key",
+		`client = OpenAI(api_key="sk-proj-` + key + `")`:     "an API key",
+
+		"-----BEGIN CERTIFICATE-----\n" + key:                      "",
+		`if line == "-----BEGIN RSA PRIVATE KEY-----":`:            "",
+		"from huggingface_hub import hf_hub_download # risk-based": "",
+		strings.Repeat(" ", maxKeyFile) + "hf_" + key:              "",
+	} {
+		write(t, "w/data/my file", content)
+		o.Include = []string{"data"}
+		_, err := New(o)
+		if kind == "" && err != nil || kind != "" && !strings.Contains(fmt.Sprint(err), "data/my file holds "+kind) {
+			t.Errorf("%.50q: got %v, want %q", content, err, kind)
+		}
+		o.Include = []string{"./data/my file"}
+		if _, err := New(o); err != nil {
+			t.Errorf("%.50q with --include: %v", content, err)
 		}
 	}
 }

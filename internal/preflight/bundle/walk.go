@@ -1,6 +1,7 @@
 package bundle
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -10,6 +11,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/go-git/go-git/v5/plumbing/format/gitignore"
+
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
 )
 
@@ -21,6 +25,7 @@ const (
 	Excluded        // by Options.Exclude
 	Omitted         // by Options.Omit, or as the binary or a link cycle
 	Hidden          // and named by neither Options.Only nor Options.Include
+	Ignored         // by a .gitignore
 	DeadLink
 	Special // a pipe, socket or device
 )
@@ -33,6 +38,8 @@ type walker struct {
 	exclusions []*exclusion
 	omit       []fs.FileInfo
 	needs      func(name string) bool // may be nil
+	followsGit bool
+	ignored    []gitignore.Pattern // of the directories being walked, outermost first
 }
 
 func (b *Bundle) addWorkingDir(o Options, exclusions []*exclusion) error {
@@ -43,20 +50,35 @@ func (b *Bundle) addWorkingDir(o Options, exclusions []*exclusion) error {
 	if !root.IsDir() {
 		return fmt.Errorf("%s is not a directory", o.WorkingDir)
 	}
-	w := walker{bundle: b, root: o.WorkingDir, exclusions: exclusions, needs: o.Needs}
+	w := walker{bundle: b, root: o.WorkingDir, exclusions: exclusions}
 	for _, name := range o.Omit {
 		if info := stat(o.WorkingDir, name); info != nil {
 			w.omit = append(w.omit, info)
 		}
 	}
-	if o.Only == nil || slices.Contains(o.Only, ".") {
+	if o.Only == nil || slices.Contains(b.named, ".") {
+		whole := w
+		whole.followsGit = true
+		if err := whole.addDir(".", []fs.FileInfo{root}); err != nil {
+			return err
+		}
+	}
+	if err := w.addNamed(b.named); err != nil {
+		return err
+	}
+	w.needs = o.Needs
+	if slices.Contains(o.Only, ".") {
 		if err := w.addDir(".", []fs.FileInfo{root}); err != nil {
 			return err
 		}
 	}
-	for _, name := range slices.Concat(o.Only, o.Include) {
+	return w.addNamed(o.Only)
+}
+
+func (w *walker) addNamed(names []string) error {
+	for _, name := range names {
 		if !fs.ValidPath(name) {
-			return fmt.Errorf("%q is not a path inside %s", name, o.WorkingDir)
+			return fmt.Errorf("%q is not a path inside %s", name, w.root)
 		}
 		if name == "." || w.parentExcluded(name) {
 			continue
@@ -85,11 +107,18 @@ func (w *walker) addDir(dir string, parents []fs.FileInfo) error {
 	if err != nil {
 		return err
 	}
+	outer := w.ignored
+	defer func() { w.ignored = outer }()
+	if err := w.readGitignore(dir); err != nil {
+		return err
+	}
 	for _, entry := range entries {
 		name := path.Join(dir, entry.Name())
 		isLink := entry.Type()&fs.ModeSymlink != 0
-		if IsHidden(entry.Name()) && entry.Name() != dataset.HiddenCard || isLink && LinksToHidden(w.root, name) {
-			w.skipHidden(name)
+		if IsHidden(entry.Name()) && entry.Name() != dataset.HiddenCard || isLink && w.leadsToHidden(name) {
+			w.skip(name, Hidden)
+		} else if w.isIgnored(name) {
+			w.skip(name, Ignored)
 		} else if err := w.add(name, parents); err != nil {
 			return err
 		}
@@ -97,22 +126,71 @@ func (w *walker) addDir(dir string, parents []fs.FileInfo) error {
 	return nil
 }
 
-func (w *walker) skipHidden(name string) {
-	w.bundle.skipped[name] = Hidden
+func (w *walker) skip(name string, reason Status) {
+	if slices.Contains(w.bundle.named, name) {
+		return
+	}
+	w.bundle.skipped[name] = reason
 	if w.excluded(name, stat(w.root, name)) {
 		w.bundle.skipped[name] = Excluded
 	}
 }
 
+// readGitignore adds the patterns of a directory to w.ignored.
+func (w *walker) readGitignore(dir string) error {
+	if !w.followsGit {
+		return nil
+	}
+	content, err := textfile.Read(filepath.Join(w.root, dir, ".gitignore"))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	var domain []string
+	if dir != "." {
+		domain = strings.Split(dir, "/")
+	}
+	for line := range strings.Lines(string(content)) {
+		if line = strings.TrimRight(line, "\r\n"); strings.TrimSpace(line) != "" && line[0] != '#' {
+			w.ignored = append(w.ignored, gitignore.ParsePattern(line, domain))
+		}
+	}
+	return err
+}
+
+func (w *walker) isIgnored(name string) bool {
+	if len(w.ignored) == 0 {
+		return false
+	}
+	info := stat(w.root, name)
+	return gitignore.NewMatcher(w.ignored).Match(strings.Split(name, "/"), info != nil && info.IsDir())
+}
+
 // IsHidden reports whether an element of a clean, slash-separated path starts with a dot.
 func IsHidden(name string) bool { return name != "." && strings.Contains("/"+name, "/.") }
 
-// LinksToHidden reports whether name, in dir, is a symbolic link that names a hidden path. Links into the
-// stores of the Hub's cache, git-annex and DVC do not count, since those tools keep ordinary files there.
-func LinksToHidden(dir, name string) bool {
-	target, _ := os.Readlink(filepath.Join(dir, name)) // empty unless it is a link
-	target = strings.NewReplacer("/.cache/", "/", "/.git/annex/", "/", "/.dvc/cache/", "/").Replace("/" + filepath.ToSlash(target))
-	return slices.ContainsFunc(strings.Split(target, "/"), func(element string) bool { return element != ".." && IsHidden(element) })
+// leadsToHidden reports whether a link finally leads through a hidden name, beyond those of its own directory. The Hub's
+// downloads, git-annex and DVC keep ordinary files in hidden stores, and a job may read its inputs from any cache.
+func (w *walker) leadsToHidden(link string) bool {
+	stores := []string{"/.cache/huggingface/hub/", "/store/", "/.git/annex/", "/store/", "/.dvc/cache/", "/store/"}
+	if w.needs != nil {
+		stores = append(stores, "/.cache/", "/store/")
+	}
+	resolve := func(name string) (string, error) {
+		real, err := filepath.Abs(filepath.Join(w.root, name))
+		if err == nil {
+			real, err = filepath.EvalSymlinks(real)
+		}
+		return strings.NewReplacer(stores...).Replace(filepath.ToSlash(real) + "/"), err
+	}
+	from, _ := resolve(path.Dir(link)) // it is being read
+	target, err := resolve(link)
+	if err != nil { // add reports a dead link
+		return false
+	}
+	way, _ := filepath.Rel(from, target) // both are absolute
+	return slices.ContainsFunc(strings.Split(filepath.ToSlash(way), "/"), func(element string) bool {
+		return element != ".." && IsHidden(element)
+	})
 }
 
 // add adds a file or directory. parents are the directories being walked, and are nil

@@ -22,9 +22,24 @@ const SmallUpload = 16 << 20
 // Upload selects the files in dir that a job with this config reads, less the user's exclusions. The upload,
 // its size and the pods' disks all follow from this selection. It reads all rows, to find their images.
 func Upload(cfg *config.Config, dir string, exclude []string) bundle.Options {
-	// The cluster's storage has a checkpoint, and local rows tell which images are needed.
-	list := slices.DeleteFunc(List(cfg, dir), func(in Input) bool {
-		return in.Kind == Checkpoint || in.Kind == ImageRoot && !HasRemoteRows(cfg)
+	return selectUpload(cfg, dir, exclude, func(Input) bool { return false }) // the cluster's storage has the checkpoint
+}
+
+// Select restricts o to the files of Upload, and any checkpoint to resume that is no result of a local run.
+func Select(cfg *config.Config, o bundle.Options) bundle.Options {
+	if o.WorkingDir == "" {
+		return o
+	}
+	selected := selectUpload(cfg, o.WorkingDir, o.Exclude, func(checkpoint Input) bool {
+		return !Input{Path: cfg.Run.StoragePath}.contains(path.Clean(filepath.ToSlash(checkpoint.Path)))
+	})
+	o.Only, o.Needs, o.Omit = selected.Only, selected.Needs, slices.Concat(o.Omit, selected.Omit)
+	return o
+}
+
+func selectUpload(cfg *config.Config, dir string, exclude []string, takes func(checkpoint Input) bool) bundle.Options {
+	list := slices.DeleteFunc(List(cfg, dir), func(in Input) bool { // local rows tell which images are needed
+		return in.Kind == Checkpoint && !takes(in) || in.Kind == ImageRoot && !HasRemoteRows(cfg)
 	})
 	o := selectFiles(list, dir)
 	images := slices.DeleteFunc(Images(cfg, dir), func(name string) bool {
@@ -38,7 +53,7 @@ func Upload(cfg *config.Config, dir string, exclude []string) bundle.Options {
 	}
 	o.Only = append(o.Only, slices.Concat(RunFiles(cfg, dir), images)...)
 	o.Exclude = exclude
-	o.Omit = Outputs(cfg)
+	o.Omit = outputs(cfg)
 	return o
 }
 
@@ -52,18 +67,11 @@ func namesHiddenPart(cfg *config.Config, image string, inputs []string) bool {
 	return includes(path.Clean(filepath.ToSlash(cfg.Data.Images.Root))) || slices.ContainsFunc(inputs, includes)
 }
 
-// Hidden returns the hidden paths in dir that the config names, for bundle.Options.Include.
-func Hidden(cfg *config.Config, dir string) []string {
-	return slices.DeleteFunc(Upload(cfg, dir, nil).Only, func(name string) bool {
-		return !bundle.IsHidden(name) && !bundle.LinksToHidden(dir, name)
-	})
-}
-
 // Packaged selects the files in dir that a job reads from a package of the whole directory.
 func Packaged(cfg *config.Config, dir string) bundle.Options { return selectFiles(List(cfg, dir), dir) }
 
-// Outputs returns the directories that local runs of the config write to, for bundle.Options.Omit.
-func Outputs(cfg *config.Config) (dirs []string) {
+// outputs returns the directories that local runs of the config write to, for bundle.Options.Omit.
+func outputs(cfg *config.Config) (dirs []string) {
 	for _, dir := range []string{cfg.Run.StoragePath, cfg.Data.CacheDir} {
 		// Local runs may have started here or in the working directory.
 		if abs, err := filepath.Abs(dir); dir != "" && err == nil {

@@ -107,7 +107,7 @@ func measureInputs(cfg *config.Config, o deploy.Options, local inputs.Files, onS
 		return store.IsURI(name) && !cacheShared || (dataset.IsURI(name) || hfcache.IsHubName(name)) && !hubShared
 	}
 	size.files = 2 * local.Bytes() // Ray unpacks a downloaded zip
-	if uploadsInputs(o) {          // what exceeds that zip's limit is unpacked as it arrives
+	if UploadsInputs(o) {          // what exceeds that zip's limit is unpacked as it arrives
 		size.files = local.Bytes() + min(local.Bytes(), rayPackageBytes)
 	}
 	tokens := map[string]int64{} // by key

@@ -46,9 +46,9 @@ func checkInputs(cfg *config.Config, o deploy.Options) (warnings []string, _ err
 			problem, certain = "is not packaged, so the pods would not find it; "+resumeFix(o, in.Path), true
 		case o.BinaryPath != "" || within(in.Path, ".."): // deploy.Render rejects these
 		case o.Package != "" && within(in.Path, "runs"):
-			problem, certain = "is below runs, which gofsdp deploy package leaves out; copy it to another directory", false
+			problem, certain = "is below runs, so the package has it only if gofsdp deploy package gets the config", false
 		case o.Package != "" && bundle.IsHidden(path.Clean(in.Path)):
-			problem, certain = "is hidden, so the package has it only if gofsdp deploy package gets it as --include", false
+			problem, certain = "is hidden, so the package has it only if gofsdp deploy package gets the config, or the path as --include", false
 		case len(in.Expand(".")) > 0:
 			err := in.CheckContent(".")
 			if err == nil && o.Image == "" && o.RayCluster == "" {
@@ -76,7 +76,7 @@ func checkInputs(cfg *config.Config, o deploy.Options) (warnings []string, _ err
 		}
 	}
 	warnings = append(warnings, credentialWarnings(cfg, o)...)
-	if !o.Attended || !uploadsInputs(o) { // the upload's check has these warnings
+	if !o.Attended || !UploadsInputs(o) { // the upload's check has these warnings
 		warnings = append(warnings, inputs.PackageWarnings(cfg, ".")...)
 	}
 	return warnings, errors.Join(errs...)
@@ -149,12 +149,12 @@ func checkMLflow(cfg *config.Config, o deploy.Options) error {
 	return nil
 }
 
-// uploadsInputs reports whether deploy run sends the job's files, which are otherwise in a package or on a volume.
-func uploadsInputs(o deploy.Options) bool { return o.Package == "" && o.BinaryPath == "" }
+// UploadsInputs reports whether deploy run sends the job's files, which are otherwise in a package or on a volume.
+func UploadsInputs(o deploy.Options) bool { return o.Package == "" && o.BinaryPath == "" }
 
 // LocalFiles returns the files in the current directory that a job gets and reads. exclude is for an upload.
 func LocalFiles(cfg *config.Config, o deploy.Options, exclude []string) inputs.Files {
-	if uploadsInputs(o) {
+	if UploadsInputs(o) {
 		return inputs.Measure(inputs.Upload(cfg, ".", exclude))
 	}
 	return inputs.Measure(inputs.Packaged(cfg, "."))
@@ -162,7 +162,7 @@ func LocalFiles(cfg *config.Config, o deploy.Options, exclude []string) inputs.F
 
 // UploadBytes returns the size of the local files if deploy run uploads them, or 0 if they are small.
 func UploadBytes(files inputs.Files, o deploy.Options) int64 {
-	if !uploadsInputs(o) {
+	if !UploadsInputs(o) {
 		return 0
 	}
 	return files.LargeBytes()

@@ -30,13 +30,6 @@ func NewPackage(o bundle.Options, output string, log io.Writer) (*bundle.Bundle,
 		}
 		o.Omit = append(o.Omit, absolute)
 	}
-	o.Include = slices.Clone(o.Include)
-	for i, name := range o.Include {
-		if _, err := os.Stat(filepath.Join(o.WorkingDir, name)); err != nil || o.WorkingDir == "" || !filepath.IsLocal(name) {
-			return nil, fmt.Errorf("--include: %s is not in --working-dir; give a path relative to that directory", name)
-		}
-		o.Include[i] = filepath.ToSlash(filepath.Clean(name))
-	}
 	existing, _ := os.ReadDir(o.WorkingDir) // bundle.New reports any error
 	for _, file := range existing {
 		if defaultPackageName.MatchString(file.Name()) {
@@ -54,7 +47,7 @@ func NewPackage(o bundle.Options, output string, log io.Writer) (*bundle.Bundle,
 		return nil, fmt.Errorf("the package would lack %s, such as %s, whose target is missing%s", text.Count(len(names), "link"), names[0],
 			text.Remedies("restore the target", "pass --exclude "+text.ShellJoin("./"+names[0])))
 	}
-	if note := files.HiddenNote(); note != "" {
+	for _, note := range files.LeftOutNotes() {
 		fmt.Fprintln(log, note+"; to add one, pass --include PATH")
 	}
 	const maxListed = 20
