@@ -148,7 +148,7 @@ func trainDrawnRun(w workDir, layout rowLayout, r *rand.Rand) drawnRun {
 		w.write("other.jsonl", rowLayout{row: other}.rows(0, 1))
 	}
 	w.write("run.yaml", `{model: ./base, run: {name: a}, data: {sequence_length: 256, chat_template: ./chat.jinja, `+files+`},
-train: {steps: 2, warmup: 0, batch: 1, lr: 0.01, baseline: none, export: f32, sample: {held_out: 2, tokens: 1},
+train: {steps: 2, warmup: 0, batch: 1, lr: 0.01, baseline: none, export: f32, export_best: false, sample: {held_out: 2, tokens: 1},
   task: {path: [test.jsonl], before: false, max_new_tokens: 6}}}`)
 	maps.Copy(run.settings, layout.settings)
 	maps.Copy(run.settings, []map[string]string{nil, {"template.chat": "true"}, {"system": "secret"}}[r.IntN(3)])
@@ -201,14 +201,14 @@ func checkAgreement(w workDir, layout rowLayout, r *rand.Rand) {
 		w.Errorf("the export has prompt text: %s", config)
 	}
 	w.write("question.jsonl", `{"question":"q"}`)
-	_, warnings := w.gofsdp("generate", "moved", "--input", "question.jsonl", "-n", "1")
+	_, warnings := w.gofsdp("generate", "moved", "--input", "question.jsonl", "-n", "1", "--set=data.system=", "--set=data.instruction=")
 	args := []string{"eval", "moved", "test.jsonl", "--json", "--sequence-length", "256"}
 	for key, value := range run.settings {
 		if key == "template.chat" {
 			continue // recorded
 		}
 		args = append(args, "--set", "data."+key+"="+value)
-		if !strings.Contains(warnings, "data."+key) {
+		if key != "system" && !strings.Contains(warnings, "data."+key) { // without a system prompt, generate would stop
 			w.Errorf("the moved export does not name data.%s", key)
 		}
 	}
