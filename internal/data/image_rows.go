@@ -310,5 +310,10 @@ func (c *corpus) checkMediaColumns() error {
 	if name := c.settings.Videos.Column; name != "" && name != noVideoColumn && !sawVideos && !c.split.holdsOutAll() {
 		return fmt.Errorf("data.videos.column: no chat or prompt has the column %.40q; correct or remove the key", name)
 	}
-	return c.columnReport().checkUnreadVideos()
+	for _, r := range c.columnReports() {
+		if err := r.checkUnreadVideos(); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -226,13 +226,21 @@ func (c *corpus) columnReport() columnReport {
 	return columnReport{c.decoder, &c.reporter, c.files, c.images}
 }
 
+// columnReports returns the report of each source, and then that of the other files.
+func (c *corpus) columnReports() (all []columnReport) {
+	for _, s := range c.sources {
+		all = append(all, columnReport{s.decoder, c.forSource(s.key), s.files, c.images})
+	}
+	return append(all, c.columnReport())
+}
+
 // reportColumns logs what the last pass left out of the rows, and returns the
 // number of rows that are marked as wrong.
 func (c *corpus) reportColumns() (wrong int) {
-	for _, s := range c.sources {
-		wrong += columnReport{s.decoder, c.forSource(s.key), s.files, c.images}.report()
+	for _, r := range c.columnReports() {
+		wrong += r.report()
 	}
-	return wrong + c.columnReport().report()
+	return wrong
 }
 
 func (r columnReport) report() (wrong int) {

@@ -384,6 +384,18 @@ func TestUnreadVideosBesideOtherMediaStopTheRun(t *testing.T) {
 	}
 }
 
+func TestUnreadVideosOfASourceStopTheRun(t *testing.T) {
+	o := videoOptions(t, "qwen2_vl")
+	s := imageSettings(t, o, "a.jsonl", withColumns(turnsRow("<image>q", "a"), `"image": "A.png", "video": ["A.png", "B.png"]`))
+	s.Path, s.Sources = nil, []Source{{Path: s.Path}}
+	_, err := Open(t.Context(), s, o)
+	wantError(t, err, "--set data.videos.column=video\n")
+	s.Videos.Column = "video"
+	if d := mustOpen(t, s, o); d.Stats.Videos != 1 {
+		t.Errorf("got %+v", d.Stats)
+	}
+}
+
 func TestFolderIsAListOfItsFrames(t *testing.T) {
 	o := videoOptions(t, "qwen2_vl")
 	var fingerprints []string
