@@ -1,7 +1,8 @@
 package redact
 
 import (
-	"bytes"
+	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
@@ -13,7 +14,8 @@ var keyFormats = []struct {
 }{
 	{"a private key", "PRIVATE KEY", lazyregexp.New(`-----BEGIN [A-Z ]*PRIVATE KEY( BLOCK)?-----(?s:.{0,200})[A-Za-z0-9+/]{40}`)},
 	{"a Kubernetes client's key", "client-key-data", lazyregexp.New(`client-key-data"?: *"?[A-Za-z0-9+/]{40}`)},
-	{"a Kubernetes token", "current-context", lazyregexp.New(`\btoken"?: *"?[\w.:-]{16}`)},
+	{"a private key", "PuTTY-User-Key-File", lazyregexp.New(`Private-Lines: \d`)},
+	{"a Kubernetes login", "clusters", lazyregexp.New(`\buser"?:\s*(?s:.{0,200}?)\b(token|password)"?: *"?[^\s"$<{]{8}`)},
 	{"a Hugging Face token", "hf_", token},
 	{"an AWS access key", "AKIA", token},
 	{"an AWS access key", "ASIA", token},
@@ -23,10 +25,14 @@ var keyFormats = []struct {
 	{"an API key", "sk-", lazyregexp.New(`\bsk-([A-Za-z0-9]{32}|(proj|ant|or|svcacct)-[\w-]{32})`)},
 }
 
+// placeholder marks the keys of manuals and templates.
+var placeholder = lazyregexp.New(`EXAMPLE|(?i:x{8})`)
+
 // FindKey names the kind of a private key or well-known credential in a file's content, or returns "".
-func FindKey(content []byte) string {
+func FindKey(content string) string {
+	isReal := func(key string) bool { return !placeholder.MatchString(key) }
 	for _, f := range keyFormats {
-		if bytes.Contains(content, []byte(f.marker)) && f.pattern.MatchString(string(content)) {
+		if strings.Contains(content, f.marker) && slices.ContainsFunc(f.pattern.FindAllString(content, -1), isReal) {
 			return f.name
 		}
 	}

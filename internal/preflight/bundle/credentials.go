@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
 // maxKeyFile bounds the files that are searched for credentials. Corpora are larger, and often quote revoked keys.
@@ -23,11 +23,11 @@ func (b *Bundle) CheckCredentials() error {
 		if f.size > maxKeyFile || slices.Contains(b.named, name) {
 			continue
 		}
-		content, err := os.ReadFile(f.path)
+		content, err := textfile.Read(f.path)
 		if err != nil {
 			return err
 		}
-		if k := redact.FindKey(content); k != "" {
+		if k := redact.FindKey(string(content)); k != "" {
 			found = append(found, name)
 			kind = cmp.Or(kind, k)
 		}

@@ -151,6 +151,17 @@ func TestWholeDirectoryFollowsGitignore(t *testing.T) {
 	}
 }
 
+func TestGitignoreAppliesToExceptionsAndLinks(t *testing.T) {
+	o := project(t)
+	write(t, "w/.gitignore", "data/**\n!data/*.txt\n")
+	check(t, os.Symlink("data/b.py", "w/link"))
+	b, err := New(o)
+	check(t, err)
+	if !b.Contains("data/x[1].txt") || b.Contains("data/b.py") || b.Contains("link") {
+		t.Errorf("got %v, want data/x[1].txt without data/b.py and the link to it", b.Sizes())
+	}
+}
+
 func TestCredentialsNeedToBeNamed(t *testing.T) {
 	o := project(t)
 	key := strings.Repeat("Ab3", 20)
@@ -158,7 +169,7 @@ func TestCredentialsNeedToBeNamed(t *testing.T) {
 		"-----BEGIN OPENSSH PRIVATE KEY-----\n" + key:                 "a private key",
 		`{"private_key": "-----BEGIN PRIVATE KEY-----\n` + key + `"}`: "a private key",
 		"users:\n- user:\n    client-key-data: " + key:                "a Kubernetes client's key",
-		"current-context: a\nusers:\n- user:\n    token: " + key:      "a Kubernetes token",
+		"clusters: []\nusers:\n- user:\n    token: sha256~" + key:     "a Kubernetes login",
 		"HF_TOKEN=hf_" + key: "a Hugging Face token",
 		"aws_access_key_id = AKIA" + strings.Repeat("A", 16): "an AWS access key",
 		`client = OpenAI(api_key="sk-proj-` + key + `")`:     "an API key",
@@ -166,6 +177,7 @@ func TestCredentialsNeedToBeNamed(t *testing.T) {
 		"-----BEGIN CERTIFICATE-----\n" + key:                      "",
 		`if line == "-----BEGIN RSA PRIVATE KEY-----":`:            "",
 		"from huggingface_hub import hf_hub_download # risk-based": "",
+		"AKIAIOSFODNN7EXAMPLE hf_" + strings.Repeat("x", 34):       "",
 		strings.Repeat(" ", maxKeyFile) + "hf_" + key:              "",
 	} {
 		write(t, "w/data/my file", content)

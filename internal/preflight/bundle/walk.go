@@ -117,7 +117,7 @@ func (w *walker) addDir(dir string, parents []fs.FileInfo) error {
 		isLink := entry.Type()&fs.ModeSymlink != 0
 		if IsHidden(entry.Name()) && entry.Name() != dataset.HiddenCard || isLink && w.leadsToHidden(name) {
 			w.skip(name, Hidden)
-		} else if w.isIgnored(name) {
+		} else if w.isIgnored(name) || isLink && w.isIgnored(w.target(name)) {
 			w.skip(name, Ignored)
 		} else if err := w.add(name, parents); err != nil {
 			return err
@@ -151,6 +151,9 @@ func (w *walker) readGitignore(dir string) error {
 	}
 	for line := range strings.Lines(string(content)) {
 		if line = strings.TrimRight(line, "\r\n"); strings.TrimSpace(line) != "" && line[0] != '#' {
+			if above, found := strings.CutSuffix(line, "/**"); found { // the library would also match the directory itself
+				line = above + "/*"
+			}
 			w.ignored = append(w.ignored, gitignore.ParsePattern(line, domain))
 		}
 	}
@@ -158,7 +161,7 @@ func (w *walker) readGitignore(dir string) error {
 }
 
 func (w *walker) isIgnored(name string) bool {
-	if len(w.ignored) == 0 {
+	if len(w.ignored) == 0 || !filepath.IsLocal(name) {
 		return false
 	}
 	info := stat(w.root, name)
@@ -168,6 +171,23 @@ func (w *walker) isIgnored(name string) bool {
 // IsHidden reports whether an element of a clean, slash-separated path starts with a dot.
 func IsHidden(name string) bool { return name != "." && strings.Contains("/"+name, "/.") }
 
+// realPath returns the absolute path of an entry, without links.
+func (w *walker) realPath(name string) (string, error) {
+	absolute, err := filepath.Abs(filepath.Join(w.root, name))
+	if err != nil {
+		return "", err
+	}
+	return filepath.EvalSymlinks(absolute)
+}
+
+// target returns where a link finally leads, relative to the root, or "" if it is dead.
+func (w *walker) target(link string) string {
+	root, _ := w.realPath(".") // it is being read
+	real, _ := w.realPath(link)
+	name, _ := filepath.Rel(root, real)
+	return filepath.ToSlash(name)
+}
+
 // leadsToHidden reports whether a link finally leads through a hidden name, beyond those of its own directory. The Hub's
 // downloads, git-annex and DVC keep ordinary files in hidden stores, and a job may read its inputs from any cache.
 func (w *walker) leadsToHidden(link string) bool {
@@ -176,10 +196,7 @@ func (w *walker) leadsToHidden(link string) bool {
 		stores = append(stores, "/.cache/", "/store/")
 	}
 	resolve := func(name string) (string, error) {
-		real, err := filepath.Abs(filepath.Join(w.root, name))
-		if err == nil {
-			real, err = filepath.EvalSymlinks(real)
-		}
+		real, err := w.realPath(name)
 		return strings.NewReplacer(stores...).Replace(filepath.ToSlash(real) + "/"), err
 	}
 	from, _ := resolve(path.Dir(link)) // it is being read
