@@ -3,9 +3,11 @@ package inference
 import (
 	"context"
 
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/trained"
 )
@@ -16,11 +18,10 @@ func (m Model) completeInput(ctx context.Context, in trained.Input) error {
 	if err := in.Follow(ctx); err != nil {
 		return err
 	}
-	m.defaultToChats(ctx, in)
 	if in.Trained.Run == nil && !in.IsExplicit("data.empty_answers") {
 		in.Rows.EmptyAnswers = defaults.EmptyAnswers
 	}
-	return nil
+	return exit.User(m.defaultToChats(ctx, in))
 }
 
 // imageLimit returns the tokens per image that the flags set, or 0 for those of the model's training.
@@ -36,26 +37,38 @@ func (m Model) imageLimit(in trained.Input) int {
 
 // defaultToChats gives data.template.chat the value that a run of the model would, unless the flags or its training have decided.
 // The scores of a model and of its fine-tune are then of the same format.
-func (m Model) defaultToChats(ctx context.Context, in trained.Input) {
+func (m Model) defaultToChats(ctx context.Context, in trained.Input) error {
 	rows := in.Rows
 	if in.IsExplicit(trained.ChatKey) || rows.System != "" || !in.MayChat() || in.FollowsPlainRun() || in.GRPO != nil && in.GRPO.HasTools() {
-		return
+		return nil
 	}
 	tok, err := m.Tokenizer()
 	if err != nil || !defaults.Chat(*rows, tok) { // opening the model reports the error
-		return
+		return nil
 	}
-	switch prompts := data.SurveyPrompts(ctx, *rows, tok); {
+	prompts := data.SurveyPrompts(ctx, *rows, tok, true)
+	switch {
+	case rows.Template.Chat && (prompts.Formatted == "" || !prompts.Special && mayHaveWrappedFormats(ctx, in.Trained, tok)):
+		return nil // as in training
 	case prompts.HasFormat():
 		if rows.Template.Chat {
 			in.Log("note: the prompts have control tokens of their own, so they stay as they are")
 		}
 		rows.Template.Chat = false
-	case rows.Template.Chat: // as in training
-	case prompts.Plain > 0:
+	case !rows.Template.Chat && prompts.Plain != "":
 		in.Log("note: reading the prompts as chats, as a run would; --set %s=false leaves them plain", trained.ChatKey)
 		fallthrough
 	case in.Trained.Run == nil: // transcripts become chats too, unless the model's run read them as documents
 		rows.Template.Chat = true
 	}
+	return prompts.Check(!in.ForLoss)
+}
+
+// mayHaveWrappedFormats is false if the rows of a model's run are at hand, and none that it made chats had a format.
+func mayHaveWrappedFormats(ctx context.Context, m trained.Model, tok *tokenizer.Tokenizer) bool {
+	if m.Run == nil {
+		return true
+	}
+	prompts := data.SurveyPrompts(ctx, m.Run.Data, tok, false)
+	return prompts.Formatted != "" || prompts.Plain+prompts.Chat == ""
 }

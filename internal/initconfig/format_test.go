@@ -97,16 +97,27 @@ func TestFormattedPromptsBesideOthers(t *testing.T) {
 	writeFile(t, "code.jsonl", code)
 	writeFile(t, "questions.jsonl", questions)
 	writeFile(t, "both.jsonl", code+questions)
-	const conflict = "prompts such as code.jsonl:1 have control tokens of their own, but those of questions.jsonl need the chat template"
+	writeFile(t, "folder/code.jsonl", code)
+	writeFile(t, "folder/questions.jsonl", questions)
+	writeFile(t, "quotes.jsonl", promptRows(infillingPrompt, `"completion": "1"`, 9)+questions)
+	writeFile(t, "alpaca.jsonl", strings.NewReplacer("prompt", "instruction", "completion", "output").Replace(code))
+	const conflict = "prompts such as code.jsonl:1 have control tokens of their own, but those such as questions.jsonl:1 need the chat template"
 	for set, want := range map[string]string{
-		"data.path=[questions.jsonl, code.jsonl]":                                                 conflict,
-		"data.sources=[{path: [code.jsonl]}, {path: [questions.jsonl]}]":                          conflict,
+		"data.path=[questions.jsonl, code.jsonl]":                        conflict,
+		"data.sources=[{path: [code.jsonl]}, {path: [questions.jsonl]}]": conflict,
+		"data.path=[folder]":       "those such as folder/questions.jsonl:1 need",
+		"data.path=[both.jsonl]":   "those such as both.jsonl:81 need",
+		"data.path=[alpaca.jsonl]": `the column "instruction" always becomes a chat`,
+
 		"data.sources=[{path: [code.jsonl], template: {chat: false}}, {path: [questions.jsonl]}]": "",
-		"data.path=[both.jsonl]": "", // its first rows are a minority
+		"data.path=[quotes.jsonl]": "",
 	} {
 		cfg, err := deriveByHand(t, "model=model", set)
 		if want == "" && (err != nil || !cfg.Data.Template.Chat) || want != "" && !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got chat: %t and the error %v; want chats, or %q", set, cfg.Data.Template.Chat, err, want)
 		}
+	}
+	if _, err := deriveByHand(t, "model=model", "data.path=[alpaca.jsonl]", "data.template.chat=false"); err == nil {
+		t.Error("instructions become chats although data.template.chat is false")
 	}
 }

@@ -122,7 +122,7 @@ func (m Model) dropout(cfg config.Config) float64 {
 func (m Model) inheritPrompts(ctx context.Context, s *Stage, cfg config.Config, open []string) error {
 	_, tok, _ := cfg.Train.OpenTokenizer(cfg.Model) // opening the model reports the error
 	datasets := slices.DeleteFunc(readDatasets(ctx, cfg), func(d *dataset) bool {
-		return d.isRendered() || tok != nil && d.choosesPrompt() && data.SurveyPrompts(ctx, d.settings, tok).HasFormat()
+		return d.isRendered() || tok != nil && d.choosesPrompt() && data.SurveyPrompts(ctx, d.settings, tok, false).HasFormat()
 	})
 	templates := map[string]string{}
 	if slices.Contains(open, PromptKey) {

@@ -2,12 +2,9 @@ package defaults
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
@@ -30,47 +27,18 @@ func (c *Chooser) WantsChats() bool {
 func (c *Chooser) chooseChat(ctx context.Context) error {
 	s, tok := &c.Reader.Settings, c.Model.Tokenizer
 	hasTemplate := Chat(*s, tok)
-	if c.fixed[chatKey] || !c.WantsChats() || !hasTemplate && c.omitted != nil { // init may yet borrow a template
+	mayBorrow := c.omitted == nil && c.WantsChats() // only init takes a template from another model
+	if c.fixed[chatKey] && s.Template.Chat || !hasTemplate && !mayBorrow {
 		return nil
 	}
-	var formatted data.Question
-	var plainPath string
-	for _, own := range surveyedDatasets(*s) {
-		if p := data.SurveyPrompts(ctx, own, tok); p.HasFormat() {
-			formatted = p.Example
-		} else if p.Plain > 0 {
-			plainPath = own.Path[0]
-		}
+	prompts := data.SurveyPrompts(ctx, *s, tok, false)
+	if c.fixed[chatKey] { // all stay plain, as far as their layout allows
+		prompts.Plain = ""
+		hasTemplate = false
 	}
-	switch {
-	case formatted.Where == "":
-	case plainPath == "":
-		c.formatted = true
+	if c.formatted = prompts.HasFormat(); c.formatted {
 		c.set(chatKey, false, "the prompts have control tokens of their own, so they stay as they are")
-	case !c.cfg.Train.Generates() || !rowdecode.IsRendered(formatted.Prompt): // the reader of prompts finds rendered chats itself
-		return exit.User(fmt.Errorf("%s: prompts such as %s have control tokens of their own, but those of %s need the chat template%s",
-			chatKey, formatted.Where, plainPath, text.Remedies(
-				"list the datasets in data.sources, with template.chat: false for the former", "to leave all plain, set "+chatKey+" to false")))
 	}
 	s.Template.Chat = (s.Template.Chat || hasTemplate) && !c.formatted
-	return nil
-}
-
-// surveyedDatasets returns the settings of each dataset that data.template.chat applies to. Many paths are shards of one.
-func surveyedDatasets(s data.Settings) (all []data.Settings) {
-	const maxPaths = 8
-	for i, source := range s.Sources {
-		if source.Template.Chat == nil {
-			all = append(all, s.OfSource(i))
-		}
-	}
-	if len(s.Path) > maxPaths {
-		return append(all, s)
-	}
-	for _, path := range s.Path {
-		own := s
-		own.Path = []string{path}
-		all = append(all, own)
-	}
-	return all
+	return exit.User(prompts.Check(c.cfg.Train.Generates()))
 }
