@@ -29,6 +29,9 @@ func (p *pass) readInlineImages(f *file, d *rowdecode.Document) {
 			return tagged
 		case p.images == nil && p.onImage == nil:
 			reason = "this model or command reads only text"
+		case d.Kind != rowdecode.Conversation && p.onImage != nil: // the run may yet derive chats, or find a template
+			p.onImage(p.imageRoot(f), imageref.Source{Name: name})
+			return tagged
 		case d.Kind != rowdecode.Conversation:
 			reason = "it needs data.template.chat: true"
 		case match[1] != "" && !p.audits[f.path].hasImages && p.onImage == nil &&

@@ -29,7 +29,6 @@ var libraries = []struct{ module, folders, why string }{
 	},
 	{"sigs.k8s.io/yaml", "internal/cluster/rayjob", "manifests are converted to JSON with it, as by kubectl"},
 	{"github.com/NVIDIA/go-nvml", "cuda/nvml", "the management library is asked in one place"},
-	{"github.com/go-git/go-git", "internal/preflight/bundle", "only a package follows .gitignore"},
 	{"golang.org/x/term", "cmd/gofsdp", "only the command line knows terminals"},
 	{
 		"golang.org/x/text",

@@ -17,6 +17,7 @@ var keyFormats = []struct {
 	{"a private key", "PuTTY-User-Key-File", lazyregexp.New(`Private-Lines: \d`)},
 	{"a Kubernetes login", "clusters", lazyregexp.New(`\buser"?:\s*(?s:.{0,200}?)\b(token|password)"?: *"?[^\s"$<{]{8}`)},
 	{"a Hugging Face token", "hf_", token},
+	{"a Hugging Face token", "hf_oauth_", lazyregexp.New(`\bhf_oauth_[\w.-]{30}`)},
 	{"an AWS access key", "AKIA", token},
 	{"an AWS access key", "ASIA", token},
 	{"a GitHub token", "ghp_", lazyregexp.New(`\bghp_[A-Za-z0-9]{36}`)},

@@ -26,6 +26,10 @@ import (
 func CheckInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings []string, _ error) {
 	var errs []error
 	list := inputs.List(cfg, cmp.Or(dir, "."))
+	var images []string
+	if dir != "" {
+		images = inputs.Images(cfg, dir)
+	}
 	for _, in := range list {
 		if filepath.IsAbs(in.Path) {
 			switch {
@@ -37,7 +41,7 @@ func CheckInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 			}
 			continue
 		}
-		uploaded, excluded, err := checkInput(in, dir, files)
+		uploaded, excluded, err := checkInput(in, dir, files, images)
 		if first, second := findAlias(dir, uploaded); in.Kind == inputs.Dataset && first != "" && !strings.ContainsAny(in.Path, "*?[") {
 			err = fmt.Errorf("%s and %s are the same directory, which the upload would hold twice; remove the link, or name only one of them", first, second)
 		}
@@ -54,8 +58,8 @@ func CheckInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 				in.Key, text.Count(len(excluded), "file"), in.Path, excluded[0]))
 		}
 	}
-	if errs == nil && dir != "" {
-		errs = append(errs, checkImages(cfg, dir, files))
+	if errs == nil {
+		errs = append(errs, checkImages(images, files))
 	}
 	if errors.Join(errs...) == nil {
 		errs = append(errs, inputs.CheckVision(cfg, cmp.Or(dir, ".")))
@@ -149,7 +153,7 @@ func findAlias(dir string, names []string) (first, second string) {
 
 // checkInput returns the input's files that are uploaded and those that --exclude left out,
 // or an error if the job could not read the input.
-func checkInput(in inputs.Input, dir string, files *bundle.Bundle) (uploaded, excluded []string, _ error) {
+func checkInput(in inputs.Input, dir string, files *bundle.Bundle, images []string) (uploaded, excluded []string, _ error) {
 	var roots []string
 	if dir != "" {
 		roots = in.Expand(dir)
@@ -171,7 +175,7 @@ func checkInput(in inputs.Input, dir string, files *bundle.Bundle) (uploaded, ex
 				return nil, nil, fmt.Errorf("%s is a link whose target is missing; restore the target or remove the link", name)
 			case status == bundle.Special && !inside:
 				return nil, nil, fmt.Errorf("%s is not a regular file, so it cannot be uploaded; save its content to a file", name)
-			case status == bundle.Hidden && inside && !bundle.IsHidden(below):
+			case status == bundle.Hidden && !bundle.IsHidden(below):
 				return nil, nil, fmt.Errorf("%s is a link to a hidden path, so the job would lack it%s", name,
 					text.Remedies("upload it with --include "+text.ShellJoin(name), "leave it out with --exclude "+text.ShellJoin("./"+name)))
 			case status == bundle.Excluded:
@@ -181,7 +185,9 @@ func checkInput(in inputs.Input, dir string, files *bundle.Bundle) (uploaded, ex
 			}
 		}
 	}
+	isInside := func(image string) bool { return strings.HasPrefix(image, roots[0]+"/") || roots[0] == "." }
 	switch {
+	case len(uploaded) == 0 && in.Kind == inputs.Dataset && len(roots) == 1 && slices.ContainsFunc(images, isInside): // a folder for each class
 	case len(uploaded) == 0:
 		return nil, nil, explainMissing(in, dir, len(roots) > 0, leftOut)
 	case (in.Kind == inputs.Model || in.Kind == inputs.Base) && !files.Contains(path.Join(roots[0], hfcache.ConfigFile)) &&

@@ -15,8 +15,10 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/preflight/bundle/bundletest"
 	"github.com/gofsdp/gofsdp/internal/preflight/inputs"
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 	"github.com/gofsdp/gofsdp/ray"
 )
@@ -150,11 +152,53 @@ func TestCheckRejectsInputBehindLinkToHiddenPath(t *testing.T) {
 	if err := os.Symlink("../.private/c.jsonl", "w/parts/c.jsonl"); err != nil {
 		t.Fatal(err)
 	}
-	r := request(t, "data.path=parts")
-	wantError(t, r.Check(), exit.Usage, "upload it with --include parts/c.jsonl")
-	r.Files.Include = []string{"parts/c.jsonl"}
+	for _, words := range []string{"data.path=parts", "data.path=part*/*.jsonl"} {
+		r := request(t, words)
+		wantError(t, r.Check(), exit.Usage, "upload it with --include parts/c.jsonl")
+		r.Files.Include = []string{"parts/c.jsonl"}
+		var list strings.Builder
+		if err := r.Preview(&list); err != nil || !strings.Contains(list.String(), "  parts/c.jsonl\n") {
+			t.Errorf("%s: got %v and the list:\n%s", words, err, &list)
+		}
+	}
+}
+
+func TestUploadTakesInputsFromCachesButNotTheHubsToken(t *testing.T) {
+	enterProject(t)
+	writeFile(t, ".cache/huggingface/stored.jsonl", nil)
+	writeFile(t, ".cache/mine/c.jsonl", nil)
+	for target, isTaken := range map[string]bool{".cache/mine": true, ".cache/huggingface": false, ".cache": false} {
+		must(t, os.Symlink("../../"+target, "w/parts/link"))
+		if err := request(t, "data.path=parts").Check(); (err == nil) != isTaken {
+			t.Errorf("with a link to %s: got the error %v", target, err)
+		}
+		must(t, os.Remove("w/parts/link"))
+	}
+}
+
+func TestUploadHasTheImagesOfTextPrompts(t *testing.T) {
+	enterProject(t)
+	for _, row := range []string{
+		`{"prompt": "<img>images/a.png</img>Color?", "completion": "red"}`,
+		`{"instruction": "<img>images/a.png</img>Color?", "output": "red"}`,
+	} {
+		writeFile(t, "w/rows.jsonl", []byte(row))
+		var list strings.Builder
+		if err := request(t, "").Preview(&list); err != nil || !strings.Contains(list.String(), "  images/a.png\n") {
+			t.Errorf("%s: got %v and the list:\n%s", row, err, &list)
+		}
+	}
+}
+
+func TestCheckAcceptsAFolderForEachClass(t *testing.T) {
+	enterProject(t)
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	writeFile(t, "w/classes/red/a.png", hubmodel.PNG(4, 4, 1))
+	writeFile(t, "w/classes/blue/b.png", hubmodel.PNG(4, 4, 2))
+	r := request(t, "data.path=classes data.images.column=image")
+	r.Config.Data.Template = rowdecode.Template{Prompt: "Which?", Completion: "{{ label }}", Chat: true}
 	var list strings.Builder
-	if err := r.Preview(&list); err != nil || !strings.Contains(list.String(), "  parts/c.jsonl\n") {
+	if err := r.Preview(&list); err != nil || !strings.Contains(list.String(), "  classes/red/a.png\n") {
 		t.Errorf("got %v and the list:\n%s", err, &list)
 	}
 }

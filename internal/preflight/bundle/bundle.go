@@ -34,6 +34,9 @@ type Options struct {
 	// Only, unless it is nil, restricts the copy to these clean, slash-separated paths in
 	// WorkingDir, which may be hidden or git-ignored.
 	Only []string
+	// Matched has those of Only that a wildcard or a row chose, each with the directory that the user did name.
+	// They are left out if they lead from there to a hidden path.
+	Matched map[string]string
 	// Include is the user's list of further paths in WorkingDir. A file that it names may hold a credential.
 	Include []string
 	// Needs, unless it is nil, selects among the files inside the directories of Only, by their names in WorkingDir.

@@ -1,7 +1,6 @@
 package bundle
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -11,9 +10,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/go-git/go-git/v5/plumbing/format/gitignore"
-
-	"github.com/gofsdp/gofsdp/internal/base/textfile"
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
 )
 
@@ -39,7 +35,7 @@ type walker struct {
 	omit       []fs.FileInfo
 	needs      func(name string) bool // may be nil
 	followsGit bool
-	ignored    []gitignore.Pattern // of the directories being walked, outermost first
+	ignored    []ignoreRule // of the directories seen so far, outer ones first
 }
 
 func (b *Bundle) addWorkingDir(o Options, exclusions []*exclusion) error {
@@ -63,7 +59,7 @@ func (b *Bundle) addWorkingDir(o Options, exclusions []*exclusion) error {
 			return err
 		}
 	}
-	if err := w.addNamed(b.named); err != nil {
+	if err := w.addNamed(b.named, nil); err != nil {
 		return err
 	}
 	w.needs = o.Needs
@@ -72,10 +68,10 @@ func (b *Bundle) addWorkingDir(o Options, exclusions []*exclusion) error {
 			return err
 		}
 	}
-	return w.addNamed(o.Only)
+	return w.addNamed(o.Only, o.Matched)
 }
 
-func (w *walker) addNamed(names []string) error {
+func (w *walker) addNamed(names []string, matched map[string]string) error {
 	for _, name := range names {
 		if !fs.ValidPath(name) {
 			return fmt.Errorf("%q is not a path inside %s", name, w.root)
@@ -83,7 +79,9 @@ func (w *walker) addNamed(names []string) error {
 		if name == "." || w.parentExcluded(name) {
 			continue
 		}
-		if err := w.add(name, nil); err != nil {
+		if dir, ok := matched[name]; ok && w.leadsToHidden(dir, name) {
+			w.skip(name, Hidden)
+		} else if err := w.add(name, nil); err != nil {
 			return err
 		}
 	}
@@ -107,15 +105,17 @@ func (w *walker) addDir(dir string, parents []fs.FileInfo) error {
 	if err != nil {
 		return err
 	}
-	outer := w.ignored
-	defer func() { w.ignored = outer }()
-	if err := w.readGitignore(dir); err != nil {
-		return err
+	if w.followsGit {
+		rules, err := readGitignore(w.root, dir)
+		if err != nil {
+			return err
+		}
+		w.ignored = append(w.ignored, rules...)
 	}
 	for _, entry := range entries {
 		name := path.Join(dir, entry.Name())
 		isLink := entry.Type()&fs.ModeSymlink != 0
-		if IsHidden(entry.Name()) && entry.Name() != dataset.HiddenCard || isLink && w.leadsToHidden(name) {
+		if IsHidden(entry.Name()) && entry.Name() != dataset.HiddenCard || isLink && w.leadsToHidden(dir, name) {
 			w.skip(name, Hidden)
 		} else if w.isIgnored(name) || isLink && w.isIgnored(w.target(name)) {
 			w.skip(name, Ignored)
@@ -127,7 +127,7 @@ func (w *walker) addDir(dir string, parents []fs.FileInfo) error {
 }
 
 func (w *walker) skip(name string, reason Status) {
-	if slices.Contains(w.bundle.named, name) {
+	if _, has := w.bundle.files[name]; has || slices.Contains(w.bundle.named, name) {
 		return
 	}
 	w.bundle.skipped[name] = reason
@@ -136,36 +136,12 @@ func (w *walker) skip(name string, reason Status) {
 	}
 }
 
-// readGitignore adds the patterns of a directory to w.ignored.
-func (w *walker) readGitignore(dir string) error {
-	if !w.followsGit {
-		return nil
-	}
-	content, err := textfile.Read(filepath.Join(w.root, dir, ".gitignore"))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	var domain []string
-	if dir != "." {
-		domain = strings.Split(dir, "/")
-	}
-	for line := range strings.Lines(string(content)) {
-		if line = strings.TrimRight(line, "\r\n"); strings.TrimSpace(line) != "" && line[0] != '#' {
-			if above, found := strings.CutSuffix(line, "/**"); found { // the library would also match the directory itself
-				line = above + "/*"
-			}
-			w.ignored = append(w.ignored, gitignore.ParsePattern(line, domain))
-		}
-	}
-	return err
-}
-
 func (w *walker) isIgnored(name string) bool {
 	if len(w.ignored) == 0 || !filepath.IsLocal(name) {
 		return false
 	}
 	info := stat(w.root, name)
-	return gitignore.NewMatcher(w.ignored).Match(strings.Split(name, "/"), info != nil && info.IsDir())
+	return isIgnored(w.ignored, name, info != nil && info.IsDir())
 }
 
 // IsHidden reports whether an element of a clean, slash-separated path starts with a dot.
@@ -188,18 +164,19 @@ func (w *walker) target(link string) string {
 	return filepath.ToSlash(name)
 }
 
-// leadsToHidden reports whether a link finally leads through a hidden name, beyond those of its own directory. The Hub's
-// downloads, git-annex and DVC keep ordinary files in hidden stores, and a job may read its inputs from any cache.
-func (w *walker) leadsToHidden(link string) bool {
-	stores := []string{"/.cache/huggingface/hub/", "/store/", "/.git/annex/", "/store/", "/.dvc/cache/", "/store/"}
-	if w.needs != nil {
-		stores = append(stores, "/.cache/", "/store/")
+// leadsToHidden reports whether an entry finally leads through a hidden name, beyond those of the directory dir. The Hub's
+// downloads, git-annex and DVC keep ordinary files in hidden stores. A job may also read its inputs from other caches.
+func (w *walker) leadsToHidden(dir, link string) bool {
+	const store, hub = "/store/", "/.cache/huggingface/" // which has the token too
+	stores := []string{hub + "hub/", store, hub + "datasets/", store, hub, hub, "/.git/annex/", store, "/.dvc/cache/", store}
+	if real, _ := w.realPath(link); w.needs != nil && filepath.Base(real) != ".cache" {
+		stores = append(stores, "/.cache/", store)
 	}
 	resolve := func(name string) (string, error) {
 		real, err := w.realPath(name)
 		return strings.NewReplacer(stores...).Replace(filepath.ToSlash(real) + "/"), err
 	}
-	from, _ := resolve(path.Dir(link)) // it is being read
+	from, _ := resolve(dir) // the entry is in it
 	target, err := resolve(link)
 	if err != nil { // add reports a dead link
 		return false

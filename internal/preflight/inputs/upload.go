@@ -33,7 +33,8 @@ func Select(cfg *config.Config, o bundle.Options) bundle.Options {
 	selected := selectUpload(cfg, o.WorkingDir, o.Exclude, func(checkpoint Input) bool {
 		return !Input{Path: cfg.Run.StoragePath}.contains(path.Clean(filepath.ToSlash(checkpoint.Path)))
 	})
-	o.Only, o.Needs, o.Omit = selected.Only, selected.Needs, slices.Concat(o.Omit, selected.Omit)
+	o.Only, o.Matched, o.Needs = selected.Only, selected.Matched, selected.Needs
+	o.Omit = slices.Concat(o.Omit, selected.Omit)
 	return o
 }
 
@@ -49,6 +50,11 @@ func selectUpload(cfg *config.Config, dir string, exclude []string, takes func(c
 		needs := o.Needs
 		o.Needs = func(name string) bool {
 			return needs(name) || slices.ContainsFunc(list, func(in Input) bool { return in.Kind == Dataset && in.contains(name) })
+		}
+	}
+	for _, name := range images {
+		if !strings.HasPrefix(path.Base(name), ".") {
+			o.Matched[name] = path.Dir(name)
 		}
 	}
 	o.Only = append(o.Only, slices.Concat(RunFiles(cfg, dir), images)...)
@@ -82,10 +88,19 @@ func outputs(cfg *config.Config) (dirs []string) {
 }
 
 func selectFiles(list []Input, dir string) bundle.Options {
-	o := bundle.Options{WorkingDir: dir, Only: []string{}}
+	o := bundle.Options{WorkingDir: dir, Only: []string{}, Matched: map[string]string{}}
 	var selectors []func(string) bool
 	for _, in := range list {
-		o.Only = append(o.Only, slices.Concat(in.Expand(dir), in.Companions(dir))...)
+		names := in.Expand(dir)
+		if in.Kind == Dataset && !exists(dir, in.Path) { // a pattern
+			base, _ := doublestar.SplitPattern(path.Clean(filepath.ToSlash(in.Path)))
+			for _, name := range names {
+				if !bundle.IsHidden(strings.TrimPrefix(name, base+"/")) { // else the pattern spells out the dot
+					o.Matched[name] = base
+				}
+			}
+		}
+		o.Only = append(o.Only, slices.Concat(names, in.Companions(dir))...)
 		selectors = append(selectors, in.selector(dir))
 	}
 	o.Needs = func(name string) bool {
