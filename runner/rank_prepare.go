@@ -136,7 +136,7 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 			return nil, r.inputError(err)
 		}
 	}
-	modelRecord := trained.NewRecorder(run)
+	modelRecord := trained.NewRecorder(ctx, run)
 	if err := run.OpenRewards(ctx, r.logf); err != nil {
 		return nil, r.inputError(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/planner/derive"
+	"github.com/gofsdp/gofsdp/internal/preflight"
 	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/train"
@@ -40,7 +41,9 @@ func (c *inspectCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	written := *cfg
+	resumed, _ := preflight.ReadCheckpoint(a.ctx, cfg.Run)
+	request := derive.NewRequest(*cfg, b.Sources(), resumed.Settings)
+	*cfg = request.Config
 	if err := fetch.Data(a.ctx, &cfg.Data, &cfg.Train.Task.Path, a.notef); err != nil {
 		return err
 	}
@@ -53,7 +56,11 @@ func (c *inspectCommand) Run(a *app) error {
 		return exit.User(err)
 	}
 	log := func(format string, args ...any) { a.printf("%s\n", text.Safef(format, args...)) }
-	local, derived, err := derive.Preview(a.ctx, written, b.Sources(), *cfg, log)
+	if resumed.Step > 0 {
+		log("the run resumes at step %d, and its omitted keys keep the checkpoint's values", resumed.Step)
+	}
+	request.Log = log
+	local, derived, err := request.Preview(a.ctx, *cfg)
 	if err != nil {
 		return cmp.Or(a.ctx.Err(), exit.User(err))
 	}

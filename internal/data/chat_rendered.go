@@ -74,15 +74,19 @@ func isRenderedChat(content string, template *chat.Template, t *tokenizer.Tokeni
 // finalReplyHeader is the end of a prompt in the markup of any common template.
 var finalReplyHeader = lazyregexp.New(`(?i)[|｜]>?assistant([|｜]>|<\|\w+\|>)?\s*(</?think>\s*)*$`)
 
+func endsWithReplyHeader(prompt string) bool {
+	const maxHeaderBytes = 80
+	return finalReplyHeader.MatchString(prompt[max(len(prompt)-maxHeaderBytes, 0):])
+}
+
 // trainsOnRenderedPrompt reports whether d is a supervised chat or a pair whose user message is already rendered.
 // Only a warning depends on it, since a row may also quote a chat.
 func (d *document) trainsOnRenderedPrompt() bool {
-	const maxHeaderBytes = 80
 	content, _, ok := onlyUserMessage(d.Chat.Messages)
 	if !ok || d.Untrained || !strings.Contains(content, "<") {
 		return false
 	}
-	return rowdecode.OtherRendering.MatchString(content) || finalReplyHeader.MatchString(content[max(len(content)-maxHeaderBytes, 0):])
+	return rowdecode.OtherRendering.MatchString(content) || endsWithReplyHeader(content)
 }
 
 const lostSystemWarning = "warning: the prompt of %s is already rendered, so it gets no system message or tools; put them into its text"

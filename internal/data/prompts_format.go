@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
@@ -39,7 +40,7 @@ func (p PromptSurvey) Check(answered bool) error {
 			text.Remedies(`to leave them as they are, rename it to "prompt", and any column "output" to "completion"`, wrapAll))
 	case p.Formatted != "" && p.Plain != "":
 		return fmt.Errorf(problem+"those such as %s need the chat template%s", p.Formatted, p.Plain, text.Remedies(
-			"to train on both, list their files apart in data.sources, with template.chat: false for the former",
+			"give all prompts one form", "to train on both, list their files apart in data.sources, with template.chat: false for the former",
 			"to leave all plain, set data.template.chat to false", wrapAll))
 	}
 	return nil
@@ -68,15 +69,16 @@ func SurveyPrompts(ctx context.Context, s Settings, tok *tokenizer.Tokenizer, ev
 		for j := range min(len(files), maxFiles) {
 			at := j * (len(files) - 1) / max(min(len(files), maxFiles)-1, 1)
 			c.files = files[at : at+1]
-			p.addFile(ctx, c, tok)
+			p.addFile(ctx, c, tok, !evaluated && !own.promptsOnly())
 		}
 	}
 	return p
 }
 
 // addFile surveys the one file of c. It reads on while most rows have a format, since that takes the chat template from all.
-func (p *PromptSurvey) addFile(ctx context.Context, c *corpus, tok *tokenizer.Tokenizer) {
-	const minRows, maxBytes = 64, 16 << 20
+// With trainsReplies, the output of generate --input is chats, and not only their prompts.
+func (p *PromptSurvey) addFile(ctx context.Context, c *corpus, tok *tokenizer.Tokenizer, trainsReplies bool) {
+	const minRows, maxBytes = 64, 4 << 20
 	var plain, formatted, wrapped tally
 	var column, example string
 	seen, size := 0, 0
@@ -88,7 +90,8 @@ func (p *PromptSurvey) addFile(ctx context.Context, c *corpus, tok *tokenizer.To
 	_ = c.each(ctx, func(d *document) error {
 		prompt, kind := d.Prompt, &formatted
 		switch {
-		case d.Kind == rowdecode.PlainText || d.Tokens != nil || d.GeneratedChat || d.Implicit:
+		case d.Kind == rowdecode.PlainText || d.Tokens != nil || d.Implicit,
+			trainsReplies && seen == 0 && columns.LayoutNamed(columns.GeneratedRows).IsMarkedIn(d.Row.Keys()):
 			return errStop
 		case d.Kind != rowdecode.PromptCompletion:
 			p.Chat = cmp.Or(p.Chat, d.Row.Where())
@@ -136,12 +139,17 @@ var (
 	codeToken    = lazyregexp.New(`^<[|｜]?(fim[_▁-]|repo_?name|file_sep)`)
 )
 
-// hasFormat reports whether a prompt has a special token or one for completing code, or starts and ends with control tokens.
+// hasFormat reports whether control tokens start a prompt or cue its completion. One in the middle may only be mentioned.
 func hasFormat(tok *tokenizer.Tokenizer, prompt string) bool {
+	ids := tok.Encode(nil, strings.TrimSpace(prompt))
+	if len(ids) == 0 {
+		return false
+	}
 	is := func(spelling lazyregexp.Regexp, id int32) bool {
 		return tok.Added(id) && spelling.MatchString(string(tok.TokenBytes(id)))
 	}
-	ids := tok.Encode(nil, strings.TrimSpace(prompt))
-	return slices.ContainsFunc(ids, func(id int32) bool { return tok.Special(id) || is(codeToken, id) }) ||
-		len(ids) > 1 && is(controlToken, ids[0]) && is(controlToken, ids[len(ids)-1])
+	isMarked := func(id int32) bool { return tok.Special(id) || is(codeToken, id) }
+	first, last := ids[0], ids[len(ids)-1]
+	return isMarked(first) || isMarked(last) || len(ids) > 1 && is(controlToken, first) && is(controlToken, last) ||
+		slices.ContainsFunc(ids, tok.Special) && endsWithReplyHeader(prompt)
 }

@@ -40,7 +40,7 @@ func deriveByHand(t *testing.T, set ...string) (config.Config, error) {
 		b.Set(assignment)
 	}
 	must(t, b.Check())
-	cfg, _, err := derive.Preview(t.Context(), cfg, b.Sources(), cfg, nil)
+	cfg, _, err := derive.NewRequest(cfg, b.Sources(), nil).Preview(t.Context(), cfg)
 	return cfg, err
 }
 
@@ -50,10 +50,12 @@ func TestFormattedPromptsStayPlainInAllObjectives(t *testing.T) {
 	for prompt, formatted := range map[string]bool{
 		renderedPrompt:  true,
 		infillingPrompt: true,
-		"<|fim_prefix|><|fim_suffix|>\n<|fim_middle|>x%d = ": true,
-		"<|doc|>Ship %d<|end|>":                              true,
-		"<|doc|>Ship %d<|end|> Which pier?":                  false,
-		"Ship %d?":                                           false,
+		"<|fim_prefix|><|fim_suffix|>\n<|fim_middle|>x%d = ":  true,
+		"<|doc|>Ship %d<|end|>":                               true,
+		"<|doc|>Ship %d<|end|> Which pier?":                   false,
+		"Ship %d? Do not write <|im_end|> or <|fim_prefix|>.": false,
+		"Ship %d?<|im_end|>\n<|im_start|>assistant\n":         true,
+		"Ship %d?": false,
 	} {
 		for answers, set := range map[string][]string{
 			`"completion": "1"`:              nil,
@@ -105,6 +107,8 @@ func TestFormattedPromptsBesideOthers(t *testing.T) {
 	for set, want := range map[string]string{
 		"data.path=[questions.jsonl, code.jsonl]":                        conflict,
 		"data.sources=[{path: [code.jsonl]}, {path: [questions.jsonl]}]": conflict,
+		"data.path=[code.jsonl];data.validation=[questions.jsonl]":       conflict,
+		"data.path=[code.jsonl];train.task.path=[questions.jsonl]":       conflict,
 		"data.path=[folder]":       "those such as folder/questions.jsonl:1 need",
 		"data.path=[both.jsonl]":   "those such as both.jsonl:81 need",
 		"data.path=[alpaca.jsonl]": `the column "instruction" always becomes a chat`,
@@ -112,7 +116,7 @@ func TestFormattedPromptsBesideOthers(t *testing.T) {
 		"data.sources=[{path: [code.jsonl], template: {chat: false}}, {path: [questions.jsonl]}]": "",
 		"data.path=[quotes.jsonl]": "",
 	} {
-		cfg, err := deriveByHand(t, "model=model", set)
+		cfg, err := deriveByHand(t, strings.Split("model=model;"+set, ";")...)
 		if want == "" && (err != nil || !cfg.Data.Template.Chat) || want != "" && !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got chat: %t and the error %v; want chats, or %q", set, cfg.Data.Template.Chat, err, want)
 		}

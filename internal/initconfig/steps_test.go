@@ -22,7 +22,7 @@ func resolve(t *testing.T, cfg config.Config, ranks int) (config.Config, stepsiz
 	t.Helper()
 	sized := cfg
 	sized.Scaling.Workers = ranks
-	_, derived, err := derive.Preview(t.Context(), sized, nil, sized, nil)
+	_, derived, err := derive.NewRequest(sized, nil, nil).Preview(t.Context(), sized)
 	must(t, err)
 	return derived.Choice.Values.Apply(cfg), derived.Choice
 }

@@ -105,11 +105,10 @@ func New(
 	if err := agent.Check(cfg.Train); err != nil {
 		return nil, exit.User(err)
 	}
-	resumed, note := readCheckpoint(ctx, cfg.Run)
-	left := derive.FindOpen(*cfg, sources)
-	kept, left := left.WithKept(*cfg, left.Keep(*cfg, resumed.Settings))
-	cfg = &kept
-	r, err := open(ctx, cfg, left.Given, log, fetch.S3Data(ctx, cfg.Data, cfg.Train.Task.Path)...)
+	resumed, note := ReadCheckpoint(ctx, cfg.Run)
+	kept := derive.NewRequest(*cfg, sources, resumed.Settings)
+	cfg = &kept.Config
+	r, err := open(ctx, cfg, kept.Open.Given, log, fetch.S3Data(ctx, cfg.Data, cfg.Train.Task.Path)...)
 	if err != nil {
 		return nil, err
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
-// readCheckpoint returns the checkpoint that the run would resume, or the zero value, and a note if there is any.
-func readCheckpoint(ctx context.Context, run config.Run) (_ checkpoint.Manifest, note string) {
+// ReadCheckpoint returns the checkpoint that the run would resume, or the zero value, and a note if there is any.
+func ReadCheckpoint(ctx context.Context, run config.Run) (_ checkpoint.Manifest, note string) {
 	dirs, err := findCheckpoints(ctx, run)
 	for _, dir := range dirs {
 		var m *checkpoint.Manifest

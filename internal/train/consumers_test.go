@@ -30,7 +30,7 @@ import (
 )
 
 func init() {
-	train.ExporterWithRecord = func(r *train.Run) train.Exporter { return trained.NewRecorder(r).Exporter() }
+	train.ExporterWithRecord = func(r *train.Run) train.Exporter { return trained.NewRecorder(context.Background(), r).Exporter() }
 }
 
 // These tests compare a run with what generate and eval make of its model.

@@ -170,7 +170,8 @@ func sharesFunction(a, b []string) bool {
 // FollowsPlainRun reports whether the model was trained on plain prompts, or the files are those of its run, whose reading holds.
 func (in Input) FollowsPlainRun() bool {
 	run := in.Trained.Run
-	return in.Trained.Plain || run != nil && in.areAmong(slices.Concat(run.Data.TrainingPaths(), run.Data.Validation, run.Train.Task.Path))
+	return in.Trained.keepsPromptsPlain() ||
+		run != nil && in.areAmong(slices.Concat(run.Data.TrainingPaths(), run.Data.Validation, run.Train.Task.Path))
 }
 
 // areAmong reports whether every argument is one of a run's paths, or matches one as a glob.

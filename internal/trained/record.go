@@ -21,6 +21,8 @@ const (
 type Record struct {
 	Chat  bool `json:"chat"`            // prompts with answers became chats
 	Plain bool `json:"plain,omitempty"` // some were trained without the chat template
+	// Formatted says that those had control tokens of their own, and so decide nothing about other prompts.
+	Formatted bool `json:"formatted,omitempty"`
 	// Settings are the keys of rowFields that were set, sorted. Only the run's config has their values.
 	Settings []string `json:"settings,omitempty"`
 	// CompletionLength is train.grpo.max_completion_length if the rows were prompts, or else 0.
@@ -56,6 +58,9 @@ type Record struct {
 	// Thinking is the mode of most rows, or "".
 	Thinking chat.Thinking `json:"-"`
 }
+
+// keepsPromptsPlain reports whether ordinary prompts were trained without the chat template.
+func (r Record) keepsPromptsPlain() bool { return r.Plain && !r.Formatted }
 
 // Prompts is the fixed text of a model's prompts.
 type Prompts struct {

@@ -1,9 +1,11 @@
 package trained
 
 import (
+	"context"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/eval/specialtokens"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -16,7 +18,7 @@ type Recorder struct {
 }
 
 // NewRecorder describes a run that was checked and has not started, with what the record of an earlier stage passes on.
-func NewRecorder(run *train.Run) *Recorder {
+func NewRecorder(ctx context.Context, run *train.Run) *Recorder {
 	if !hasRows(run) {
 		return &Recorder{run: run}
 	}
@@ -27,6 +29,7 @@ func NewRecorder(run *train.Run) *Recorder {
 	r.SeparateReasoning = t.GRPO.SeparateReasoning
 	r.RewardArguments = t.GRPO.RewardArguments != ""
 	r.Plain = d.Stats.PlainPrompts
+	r.Formatted = r.Plain && data.SurveyPrompts(ctx, run.Work.Data, d.Tokenizer, false).HasFormat()
 	r.HasSystem = d.Requests().System != ""
 	r.Variables = PublicVariables(d.Requests().Variables)
 	if d.Images.MaxTokens() > 0 {

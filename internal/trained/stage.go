@@ -155,7 +155,8 @@ func (m Model) inheritPrompts(ctx context.Context, s *Stage, cfg config.Config, 
 	}
 	// Without this value, prompts with answers become chats.
 	g := cfg.Train.GRPO
-	if needsChats := cfg.Data.ChatTemplate+g.EnvironmentFactory+g.Episode != "" || len(g.Tools) > 0; m.Plain && !m.Chat && !needsChats {
+	needsChats := cfg.Data.ChatTemplate+g.EnvironmentFactory+g.Episode != "" || len(g.Tools) > 0
+	if m.keepsPromptsPlain() && !m.Chat && !needsChats {
 		s.Values[ChatKey] = "false"
 	}
 	return nil

@@ -188,7 +188,7 @@ func checkData(ctx context.Context, cfg *config.Config, sources map[string]confi
 	if err := fetch.Data(ctx, &local.Data, &local.Train.Task.Path, nil); err != nil {
 		return cmp.Or(ctx.Err(), fmt.Errorf("%w; %s", err, skipChecksFix))
 	}
-	local, derived, err := derive.Preview(ctx, *cfg, sources, local, nil)
+	local, derived, err := derive.NewRequest(*cfg, sources, nil).Preview(ctx, local)
 	if err != nil {
 		return cmp.Or(ctx.Err(), exit.User(explainLocalCache(err)))
 	}

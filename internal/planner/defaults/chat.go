@@ -35,10 +35,23 @@ func (c *Chooser) chooseChat(ctx context.Context) error {
 	if c.fixed[chatKey] { // all stay plain, as far as their layout allows
 		prompts.Plain = ""
 		hasTemplate = false
+	} else if prompts.HasFormat() {
+		prompts.Plain = c.plainScoredPrompt(ctx)
 	}
 	if c.formatted = prompts.HasFormat(); c.formatted {
 		c.set(chatKey, false, "the prompts have control tokens of their own, so they stay as they are")
 	}
 	s.Template.Chat = (s.Template.Chat || hasTemplate) && !c.formatted
 	return exit.User(prompts.Check(c.cfg.Train.Generates()))
+}
+
+// plainScoredPrompt returns the place of a prompt without a format in the validation or task files, or "".
+func (c *Chooser) plainScoredPrompt(ctx context.Context) (place string) {
+	s, task := c.Reader.Settings, c.cfg.Train.Task
+	for _, rows := range []data.TaskRows{{Path: s.Validation}, {Path: task.Path, Prompt: task.Prompt, Answer: task.Answer}} {
+		if len(rows.Path) > 0 && place == "" {
+			place = data.SurveyPrompts(ctx, rows.Settings(ctx, s), c.Model.Tokenizer, true).Plain
+		}
+	}
+	return place
 }

@@ -84,14 +84,20 @@ func Resolve(ctx context.Context, r Request) (Result, error) {
 	return out, err
 }
 
-// Preview is Resolve for a new run on CPUs with unlimited memory. It also returns local, which is the result of
-// Request.Local, with the derived values. sources is as for FindOpen.
-func Preview(
-	ctx context.Context, cfg config.Config, sources map[string]config.Source, local config.Config, log func(string, ...any),
-) (config.Config, Result, error) {
-	out, err := Resolve(ctx, Request{
-		Config: cfg, Open: FindOpen(cfg, sources), Log: log, Local: func() (config.Config, error) { return local, nil },
-	})
+// NewRequest starts the request for a run that resumes from the saved settings, which are nil for a new run.
+// sources is as for FindOpen.
+func NewRequest(cfg config.Config, sources map[string]config.Source, saved map[string]string) Request {
+	open := FindOpen(cfg, sources)
+	if saved != nil {
+		cfg, open = open.WithKept(cfg, open.Keep(cfg, saved))
+	}
+	return Request{Config: cfg, Open: open, Saved: saved}
+}
+
+// Preview is Resolve with a known result of r.Local, which it returns with the derived values.
+func (r Request) Preview(ctx context.Context, local config.Config) (config.Config, Result, error) {
+	r.Local = func() (config.Config, error) { return local, nil }
+	out, err := Resolve(ctx, r)
 	return out.Apply(local), out, err
 }
 
