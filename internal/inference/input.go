@@ -39,7 +39,7 @@ func (m Model) imageLimit(in trained.Input) int {
 // The scores of a model and of its fine-tune are then of the same format.
 func (m Model) defaultToChats(ctx context.Context, in trained.Input) error {
 	rows := in.Rows
-	if in.IsExplicit(trained.ChatKey) || rows.System != "" || !in.MayChat() || in.FollowsPlainRun() || in.GRPO != nil && in.GRPO.HasTools() {
+	if in.IsExplicit(trained.ChatKey) || rows.System != "" || !in.MayChat() || in.GRPO != nil && in.GRPO.HasTools() {
 		return nil
 	}
 	tok, err := m.Tokenizer()
@@ -47,9 +47,11 @@ func (m Model) defaultToChats(ctx context.Context, in trained.Input) error {
 		return nil
 	}
 	prompts := data.SurveyPrompts(ctx, *rows, tok, true)
-	switch {
-	case rows.Template.Chat && (prompts.Formatted == "" || !prompts.Special && mayHaveWrappedFormats(ctx, in.Trained, tok)):
-		return nil // as in training
+	switch err := prompts.Check(!in.ForLoss); {
+	case in.FollowsPlainRun() && !(in.Trained.Plain && prompts.HasFormat()): // of several sources, a plain one has the format
+	case rows.Template.Chat && (prompts.Formatted == "" || !prompts.Special && mayHaveWrappedFormats(ctx, in.Trained, tok)): // as in training
+	case err != nil:
+		return err
 	case prompts.HasFormat():
 		if rows.Template.Chat {
 			in.Log("note: the prompts have control tokens of their own, so they stay as they are")
@@ -61,7 +63,7 @@ func (m Model) defaultToChats(ctx context.Context, in trained.Input) error {
 	case in.Trained.Run == nil: // transcripts become chats too, unless the model's run read them as documents
 		rows.Template.Chat = true
 	}
-	return prompts.Check(!in.ForLoss)
+	return nil
 }
 
 // mayHaveWrappedFormats is false if the rows of a model's run are at hand, and none that it made chats had a format.
