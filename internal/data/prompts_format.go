@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
@@ -64,7 +65,6 @@ func SurveyPrompts(ctx context.Context, s Settings, tok *tokenizer.Tokenizer, ev
 			continue
 		}
 		c.ExpectQuestions(true)
-		c.images = nil
 		files := c.files
 		for j := range min(len(files), maxFiles) {
 			at := j * (len(files) - 1) / max(min(len(files), maxFiles)-1, 1)
@@ -86,6 +86,8 @@ func (p *PromptSurvey) addFile(ctx context.Context, c *corpus, tok *tokenizer.To
 		seen++
 		return seen-2*(formatted.rows+wrapped.rows) < minRows && size < maxBytes
 	}
+	hasMedia := false // such rows need chats, whatever tokens mark their images and boxes
+	c.onImage = func(imageref.Root, imageref.Source) { hasMedia = true }
 	c.onBadRow = func(rows.Row, error) bool { return readsOn() }
 	_ = c.each(ctx, func(d *document) error {
 		prompt, kind := d.Prompt, &formatted
@@ -98,7 +100,9 @@ func (p *PromptSurvey) addFile(ctx context.Context, c *corpus, tok *tokenizer.To
 			column = cmp.Or(column, instructionColumn(d.Row))
 			prompt, kind = d.Row.Get(cmp.Or(column, "instruction")).Str, &wrapped
 		}
-		if hasFormat(tok, prompt) {
+		if hasMedia {
+			hasMedia = false
+		} else if hasFormat(tok, prompt) {
 			kind.add(d.Row)
 			size += len(prompt)
 			example = cmp.Or(example, strings.Clone(prompt)) // the reader reuses its buffers

@@ -103,6 +103,7 @@ func TestFormattedPromptsBesideOthers(t *testing.T) {
 	writeFile(t, "folder/questions.jsonl", questions)
 	writeFile(t, "quotes.jsonl", promptRows(infillingPrompt, `"completion": "1"`, 9)+questions)
 	writeFile(t, "alpaca.jsonl", strings.NewReplacer("prompt", "instruction", "completion", "output").Replace(code))
+	writeFile(t, "boxes.jsonl", promptRows("<img>%d.png</img>Find <|im_start|>it<|im_end|>", `"completion": "1"`, 12))
 	const conflict = "prompts such as code.jsonl:1 have control tokens of their own, but those such as questions.jsonl:1 need the chat template"
 	for set, want := range map[string]string{
 		"data.path=[questions.jsonl, code.jsonl]":                        conflict,
@@ -114,6 +115,7 @@ func TestFormattedPromptsBesideOthers(t *testing.T) {
 		"data.path=[alpaca.jsonl]": `the column "instruction" always becomes a chat`,
 
 		"data.sources=[{path: [code.jsonl], template: {chat: false}}, {path: [questions.jsonl]}]": "",
+		"data.path=[boxes.jsonl]":  "",
 		"data.path=[quotes.jsonl]": "",
 	} {
 		cfg, err := deriveByHand(t, strings.Split("model=model;"+set, ";")...)
