@@ -54,7 +54,7 @@ func TestRenderChecksInputs(t *testing.T) {
 		{"data.path=owner/name", deploy.Options{}, "warning: write hf://datasets/owner/name"},
 		{"data.path=rowz.jsonl", deploy.Options{Attended: true}, "error: does not exist"},
 		{"data.chat_template=templates/chat.jinja", deploy.Options{Package: testPackage, Attended: true}, "warning: check that the package has it"},
-		{"data.path=runs/a/run.json", deploy.Options{Package: testPackage}, "warning: deploy package leaves out"},
+		{"data.path=runs/a/run.json", deploy.Options{Package: testPackage}, "warning: only if gofsdp deploy package gets the config"},
 		{"data.path=runs/a/run.json", deploy.Options{}, ""},
 		{"data.path=/fsx/rows.jsonl", deploy.Options{}, "warning: pass --volume-claim"},
 		{"data.tokenizer=/fsx/tokenizer.json", deploy.Options{Attended: true}, "error: pass --volume-claim"},
