@@ -104,7 +104,7 @@ func (r *tinyJob) compareExportedFiles(name string) {
 	if saved := checkpoint.Name(run.ExportedStep); exists(saved) {
 		sources = append(sources, saved)
 	}
-	if exists("adapter") {
+	if exists("adapter") && !r.hasZeroAdapters(name) {
 		sources = append(sources, "adapter")
 	}
 	for _, source := range sources {
@@ -119,6 +119,12 @@ func (r *tinyJob) compareExportedFiles(name string) {
 			}
 		}
 	}
+}
+
+// hasZeroAdapters reports whether all groups of a run tied. The encoder's adapters then count as absent.
+func (r *tinyJob) hasZeroAdapters(run string) bool {
+	_, norms := progressOf(r.t, r.dir+"/runs/"+run)
+	return r.lora() && slices.Max(norms) == 0
 }
 
 // smallFiles returns the files of an export other than its weights, by name.
@@ -148,6 +154,9 @@ func (r *tinyJob) compare(got, want consumer) {
 	bound := exactBound
 	if got.rounded {
 		bound = quantizedBound
+		if r.experts() { // rounding can send a token to another expert
+			bound *= 2
+		}
 	}
 	if !math.IsNaN(got.loss) {
 		r.expectClose(got.name+": the loss", got.loss, want.loss, bound)
@@ -215,7 +224,7 @@ func (c consumer) addSamples(run *record.Run, reply func(record.HeldOutSample) s
 // changedKeys are the settings with which changed.jsonl is read.
 func (r *tinyJob) changedKeys() map[string]string {
 	if r.is("changed input", "system") {
-		return map[string]string{"data.system": "Say more."}
+		return map[string]string{"data.system": "Say more.", "data.long_rows": "truncate"} // a derived length has no room for it
 	}
 	return nil
 }
@@ -262,8 +271,8 @@ func (r *tinyJob) secondStage() consumer {
 		"run.checkpoint.every": "off", "scaling.threads": "1", "data.allow": "[leaked_rows]",
 	}
 	maps.Copy(keys, r.selectKeys(secondStageKeys))
-	if _, norms := progressOf(r.t, r.dir+"/runs/job"); r.lora() && slices.Max(norms) == 0 {
-		delete(keys, "train.vision.train") // all groups tied, so the encoder's adapters are zero and count as absent
+	if r.hasZeroAdapters("job") {
+		delete(keys, "train.vision.train")
 	}
 	if r.dpo() {
 		keys["train.objective"] = "dpo"
