@@ -49,7 +49,7 @@ func (m Model) defaultToChats(ctx context.Context, in trained.Input) error {
 	prompts := data.SurveyPrompts(ctx, *rows, tok, true)
 	switch err := prompts.Check(!in.ForLoss); {
 	case in.FollowsPlainRun() && !(in.Trained.Plain && prompts.HasFormat()): // of several sources, a plain one has the format
-	case rows.Template.Chat && (prompts.Formatted == "" || !prompts.Special && mayHaveWrappedFormats(ctx, in.Trained, tok)): // as in training
+	case rows.Template.Chat && (prompts.Formatted == "" || !prompts.Special && mayHaveTrainedFormatsAsChats(ctx, in.Trained, tok)): // as in training
 	case err != nil:
 		return err
 	case prompts.HasFormat():
@@ -66,8 +66,9 @@ func (m Model) defaultToChats(ctx context.Context, in trained.Input) error {
 	return nil
 }
 
-// mayHaveWrappedFormats is false if the rows of a model's run are at hand, and none that it made chats had a format.
-func mayHaveWrappedFormats(ctx context.Context, m trained.Model, tok *tokenizer.Tokenizer) bool {
+// mayHaveTrainedFormatsAsChats reports whether training may have put formatted prompts through the chat template.
+// It returns false only if the run's data is readable and shows that it did not.
+func mayHaveTrainedFormatsAsChats(ctx context.Context, m trained.Model, tok *tokenizer.Tokenizer) bool {
 	if m.Run == nil {
 		return true
 	}

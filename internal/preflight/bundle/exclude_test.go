@@ -128,7 +128,7 @@ func TestLinksToHiddenFilesNeedToBeNamed(t *testing.T) {
 	}
 }
 
-func TestWholeDirectoryFollowsGitignore(t *testing.T) {
+func TestWorkingDirAppliesGitignore(t *testing.T) {
 	o := project(t)
 	write(t, "w/.gitignore", "\uFEFF*.py\r\n# logs/a\r\n!/a.py\r\nruns/\r\n")
 	write(t, "w/sub/.gitignore", "logs\n")
