@@ -223,10 +223,14 @@ func (c consumer) addSamples(run *record.Run, reply func(record.HeldOutSample) s
 
 // changedKeys are the settings with which changed.jsonl is read.
 func (r *tinyJob) changedKeys() map[string]string {
-	if r.is("changed input", "system") {
-		return map[string]string{"data.system": "Say more.", "data.long_rows": "truncate"} // a derived length has no room for it
+	if !r.is("changed input", "system") {
+		return nil
 	}
-	return nil
+	keys := map[string]string{"data.system": "Say more."}
+	if r.stored() && r.cfg.Data.LongRows == "error" { // a derived length has no room for the system prompt
+		keys["data.long_rows"] = "truncate"
+	}
+	return keys
 }
 
 // useModel runs eval and generate. They follow the run's settings by themselves.
