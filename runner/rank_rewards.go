@@ -77,15 +77,15 @@ func (r *preparedRank) restoreRewards(m *checkpoint.Manifest, _ tensorReader, to
 	}
 	const restart = "so earlier scores are not compared with new ones; the Learning claim and the best step start from here"
 	switch was, g := m.GRPO, &r.rec.GRPO; {
+	case was.ScorerVersion < g.ScorerVersion && slices.Contains(was.Rewards, string(reward.Answer)):
+		to.Best = nil
+		r.printf("note: the scorer of the reward answer has been corrected since the checkpoint, %s\n", restart)
 	case was.ScorerVersion < g.ScorerVersion && slices.Contains(was.Rewards, string(reward.IoU)):
 		to.Best = nil
 		r.printf("note: the scorer of the reward iou has been corrected since the checkpoint, %s\n", restart)
 	case was.ScorerVersion < g.ScorerVersion && slices.Contains(was.Rewards, string(reward.Point)):
 		to.Best = nil
 		r.printf("note: the scorer of the reward point has been corrected since the checkpoint, %s\n", restart)
-	case was.ScorerVersion < g.ScorerVersion && slices.Contains(was.Rewards, string(reward.Answer)):
-		to.Best = nil
-		r.printf("note: the scorer of the reward answer has been corrected since the checkpoint, %s\n", restart)
 	case was.Conventions == nil && was.Digest == g.Digest && hasCorrectedInputs(r.cfg.Train.GRPO, g.Conventions):
 		to.Best = nil
 		r.printf("note: the rewards' inputs have been corrected since the checkpoint (verl's get the whole episode, and ms-swift's strings), %s\n", restart)

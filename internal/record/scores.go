@@ -11,6 +11,11 @@ type TaskDetails struct {
 	Boxes  *BoxScore   `json:"boxes,omitempty"`
 	Points *PointScore `json:"points,omitempty"`
 	Spans  *SpanScore  `json:"time_spans,omitempty"`
+
+	Edits   *EditScore   `json:"edits,omitempty"`
+	Numbers *NumberScore `json:"numbers,omitempty"`
+	// TopReplyShare is the share of the most common reply. It is 0 in older records.
+	TopReplyShare float64 `json:"top_reply_share,omitempty"`
 	// Repeated is set if nearly all replies are equal although the expected answers differ.
 	Repeated *RepeatedReply `json:"repeated_reply,omitempty"`
 	// Confidence is set if the answers are short.
@@ -42,6 +47,26 @@ type TextScore struct {
 	Baseline float64 `json:"baseline"`
 	// Mismatched is ChrF if each reply is paired with another example. It is much lower if replies follow their prompts.
 	Mismatched float64 `json:"mismatched"`
+}
+
+// EditScore compares what the replies and the expected answers change in their inputs. A copy of the input scores 0.
+type EditScore struct {
+	Examples  int     `json:"examples"`
+	F1        float64 `json:"f1"` // the mean over the rows that need an edit or get one
+	Baseline  float64 `json:"baseline"`
+	Unchanged int     `json:"unchanged"` // replies that equal their inputs
+}
+
+// NumberScore describes a task whose answers are numbers. A reply that is none counts as the far end of their range.
+type NumberScore struct {
+	Examples    int     `json:"examples"`
+	Valid       int     `json:"valid"` // replies that are numbers
+	MAE         float64 `json:"mae"`
+	BaselineMAE float64 `json:"baseline_mae"` // of the median
+	RMSE        float64 `json:"rmse"`
+	Pearson     float64 `json:"pearson"` // 0 for a constant reply
+	Spearman    float64 `json:"spearman"`
+	RSquared    float64 `json:"r_squared"` // 0 for the best constant reply, which is the mean
 }
 
 // ListScore counts the items of the lists in all answers.

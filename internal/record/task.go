@@ -19,19 +19,36 @@ type Task struct {
 	MinAccuracy      float64     `json:"min_accuracy,omitempty"`
 
 	DistinctPrompts int `json:"distinct_prompts,omitempty"` // among the examples; 0 in older records
-	// Graded is set if the answers are sentences or lists, which a good reply need not match exactly.
+	// TopAnswerShare is the share of the most common expected answer. It is 0 in older records.
+	TopAnswerShare float64 `json:"top_answer_share,omitempty"`
+	// Copy has the scores of replies that copy their inputs, by metric. It is nil for multiple choice, and in older records.
+	Copy map[string]float64 `json:"copy,omitempty"`
+	// BaselineReply is the cheap reply with the best headline score. It is empty in older records.
+	BaselineReply BaselineReply `json:"baseline_reply,omitempty"`
+	// ScorerVersion rises with each correction of the scores of generated replies. It is 0 for multiple choice, and in older records.
+	ScorerVersion int `json:"scorer_version,omitempty"`
+	// Graded is set if the answers are sentences, lists or measurements, which a good reply need not match exactly.
 	Graded *GradedScore `json:"graded,omitempty"`
 	// Server is set if a server gave the replies.
 	Server *ServerCheck `json:"server,omitempty"`
 }
 
+// BaselineReply is a way to reply without a model.
+type BaselineReply string
+
+// The values of BaselineReply.
+const (
+	ConstantReply BaselineReply = "constant"
+	CopiedInput   BaselineReply = "copy"
+)
+
 // GradedScore is the main score of a task with partial credit. Its intervals are at 95%, by a
 // jackknife over the distinct prompts, and are nil if those are too few.
 type GradedScore struct {
-	Metric   string      `json:"metric"` // "chrF" or "item F1"
+	Metric   string      `json:"metric"` // such as "chrF" or "item F1"
 	Value    float64     `json:"value"`
 	Interval *[2]float64 `json:"interval,omitempty"`
-	Baseline float64     `json:"baseline"` // of the best constant reply
+	Baseline float64     `json:"baseline"` // of the best constant reply, or of a copy of the input
 	Before   *float64    `json:"before,omitempty"`
 	// ChangeInterval is that of the paired difference, Value - Before.
 	ChangeInterval *[2]float64 `json:"change_interval,omitempty"`

@@ -93,6 +93,11 @@ func (c *Comparison) rank() {
 			c.Warnings = append(c.Warnings, fmt.Sprintf("The runs have different scores: %s and %s.", first.Score.Metric, r.Score.Metric))
 			return
 		}
+		if c.reports[i].run.scorerVersion() != c.reports[scored[0]].run.scorerVersion() {
+			c.Warnings = append(c.Warnings, "The scorer was corrected between these runs, so none is named the best. "+
+				"To compare them, score each again with gofsdp eval --task.")
+			return
+		}
 		sameRows = sameRows && r.scoreFingerprint() == first.scoreFingerprint()
 		if r.Score.Beats(c.Runs[best].Score) {
 			best = i
@@ -127,6 +132,14 @@ func (c *Comparison) rank() {
 	if s := c.Runs[best].Score; s.Baseline != nil && s.Value <= *s.Baseline {
 		c.Warnings = append(c.Warnings, "Even the best run does not beat the baseline.")
 	}
+}
+
+// scorerVersion is that of the headline score.
+func (r *run) scorerVersion() int {
+	if r.Task != nil {
+		return r.Task.ScorerVersion
+	}
+	return r.GRPO.ScorerVersion
 }
 
 // scoreFingerprint is equal for runs whose headline scores cover the same rows.

@@ -38,6 +38,10 @@ func (r *run) taskResults() []Result {
 	if s := t.Score.Text; s != nil {
 		all = append(all, Result{score.ChrF, s.ChrF, "score", nil, "0 to 100, " + text.Count(s.Examples, "example")})
 	}
+	if s := t.Score.Numbers; s != nil && t.Graded != nil {
+		all = append(all, Result{"mean absolute error", s.MAE, "score", nil, fmt.Sprintf("%.4g for the best constant reply", s.BaselineMAE)},
+			Result{"Pearson correlation", s.Pearson, "ratio", nil, fmt.Sprintf("Spearman's is %.3f", s.Spearman)})
+	}
 	if s := t.Score.Calls; s != nil && s.NoCallExpected > 0 {
 		all = append(all, Result{
 			"correct without a call",

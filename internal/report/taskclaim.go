@@ -64,7 +64,7 @@ func (r *run) taskClaim() Claim {
 	}
 	evidence += note
 	improve, guard := "Read the wrong answers; train longer, or evaluate more examples.", "Guard later runs with train.task.min_accuracy."
-	if t.Graded != nil {
+	if t.Graded != nil && t.Graded.Metric != score.RSquared {
 		guard = fmt.Sprintf("Read some replies: %s measures their overlap with the expected answers, not whether they are right.", t.Graded.Metric)
 	}
 	if repeated := t.Score.Repeated; repeated != nil {
@@ -100,8 +100,12 @@ func judgeAccuracy(t *record.Task, leaked float64) (evidence, objection string) 
 		size += " with " + text.Count(prompts, "distinct prompt")
 		interval = stats.Wilson(int(math.Round(t.Score.Accuracy*float64(prompts))), prompts)
 	}
-	evidence = fmt.Sprintf("Accuracy is %s on %s (95%% interval: %s to %s; majority baseline: %s).",
-		percent(t.Score.Accuracy), size, percent(interval[0]), percent(interval[1]), percent(t.MajorityBaseline))
+	m, baseline := score.AccuracyOf(t), "majority baseline"
+	if m.BaselineReply == record.CopiedInput {
+		baseline = "copy of the input"
+	}
+	evidence = fmt.Sprintf("Accuracy is %s on %s (95%% interval: %s to %s; %s: %s).",
+		percent(t.Score.Accuracy), size, percent(interval[0]), percent(interval[1]), baseline, percent(m.Baseline))
 	if c := t.Change; c != nil {
 		middle, widening := (c.Interval[0]+c.Interval[1])/2, math.Sqrt(float64(t.Examples)/float64(max(prompts, 1)))
 		low, high := max(middle-widening*(middle-c.Interval[0]), -1), min(middle+widening*(c.Interval[1]-middle), 1)
@@ -110,7 +114,7 @@ func judgeAccuracy(t *record.Task, leaked float64) (evidence, objection string) 
 			objection = "That is no significant improvement."
 		}
 	}
-	if interval[0]-leaked <= t.MajorityBaseline {
+	if interval[0]-leaked <= m.Baseline {
 		objection = "The accuracy is not significantly above the baseline."
 	}
 	return evidence, objection
@@ -124,7 +128,11 @@ func judgeGraded(t *record.Task, leaked float64) (evidence, objection string) {
 	if g.Interval != nil {
 		evidence += fmt.Sprintf("95%% interval: %s to %s; ", format(g.Interval[0]), format(g.Interval[1]))
 	}
-	evidence += fmt.Sprintf("best constant reply: %s).", format(g.Baseline))
+	baseline := "best constant reply"
+	if t.BaselineReply == record.CopiedInput {
+		baseline = "copy of the input"
+	}
+	evidence += fmt.Sprintf("%s: %s).", baseline, format(g.Baseline))
 	if g.Before != nil {
 		evidence += fmt.Sprintf(" Before training it was %s.", format(*g.Before))
 	}
@@ -163,7 +171,8 @@ func (r *run) judgeReplies() (evidence, refuted string) {
 	}
 	better := slices.IndexFunc(metrics, score.Metric.BeatsBaseline)
 	m := metrics[max(better, 0)]
-	evidence = fmt.Sprintf("On the task's %s, %s is %s, against %s for the best constant reply.", prompts, m.Name, score.Format(m.Name, m.Value), score.Format(m.Name, m.Baseline))
+	evidence = fmt.Sprintf("On the task's %s, %s is %s, against %s for %s.",
+		prompts, m.Name, score.Format(m.Name, m.Value), score.Format(m.Name, m.Baseline), score.DescribeBaseline(m.BaselineReply))
 	if t.Score.Repeated != nil {
 		evidence += " " + score.DescribeRepetition(t.Score.Repeated, t.Examples) + "."
 	}

@@ -146,7 +146,7 @@ func (d *Dataset) Packs() int { return d.packs }
 func (d *Dataset) EndOfText() int32 { return int32(d.file.EndOfText) }
 
 // TargetBytes is the number of bytes of text that all targets of a held-out set
-// decode to; an end-of-text counts none. The loss summed over all targets,
+// decode to; the tokens that Decode skips count none. The loss summed over all targets,
 // divided by this and by ln 2, is bits per byte. The bytes of each document's
 // first token are not among them, as nothing predicts it.
 func (d *Dataset) TargetBytes() (n int64) {
@@ -190,13 +190,18 @@ func truncate(n, firstTarget, limit int64) (from, to int64) {
 	return from, from + limit
 }
 
-// Decode passes the text of each used token to visit, except for the end-of-text
-// tokens that close a document or a message.
+// Decode passes the text of each used token to visit, except for the end-of-text token that closes
+// a text, and the special tokens of examples, such as the one that ends a message.
 func (d *Dataset) Decode(doc int32, visit func(text []byte, target bool)) {
 	from, to := d.window(doc)
 	for i := from; i < to; i++ {
 		token := d.file.Token(doc, i)
-		if id := token &^ NoLoss; id != d.EndOfText() || d.file.OnlyText() && (i < to-1 || d.file.continues(doc)) {
+		id := token &^ NoLoss
+		isText := id != d.EndOfText() && !d.file.encoder.Special(id)
+		if d.file.OnlyText() {
+			isText = id != d.EndOfText() || i < to-1 || d.file.continues(doc)
+		}
+		if isText {
 			visit(d.file.encoder.TokenBytes(id), i > from && token&NoLoss == 0)
 		}
 		if (i+1)%(residentBytes/4) == 0 {

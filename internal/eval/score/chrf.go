@@ -80,6 +80,23 @@ func newChrfCounts(want, got ngrams) (c chrfCounts) {
 	return c
 }
 
+// bestChrfCounts compares a reply with the reference that gives it the highest score, as sacreBLEU does.
+func bestChrfCounts(references []ngrams, got ngrams) (best chrfCounts) {
+	for i, reference := range references {
+		if c := newChrfCounts(reference, got); i == 0 || c.score() > best.score() {
+			best = c
+		}
+	}
+	return best
+}
+
+func ngramsOfAll(texts []string) (all []ngrams) {
+	for _, text := range texts {
+		all = append(all, newNgrams(text))
+	}
+	return all
+}
+
 func (c chrfCounts) add(sign int, d chrfCounts) chrfCounts {
 	for n := range c {
 		c[n] = c[n].add(sign, d[n])
@@ -107,13 +124,13 @@ func (c chrfCounts) score() float64 {
 // ratio returns 0 for an empty denominator.
 func ratio(a, b int) float64 { return float64(a) / float64(max(b, 1)) }
 
-// CompareTexts returns the corpus-level chrF of the examples whose expected text is not empty, or
+// CompareTexts returns the corpus-level chrF of the examples that have references, or
 // nil if there are none. influence[i] is how much the score falls without example i.
-func CompareTexts(want, got []string) (_ *record.TextScore, influence []float64) {
+func CompareTexts(want [][]string, got []string) (_ *record.TextScore, influence []float64) {
 	var scored []int
 	var replies []string
 	for i := range want {
-		if want[i] != "" {
+		if len(want[i]) > 0 {
 			scored, replies = append(scored, i), append(replies, got[i])
 		}
 	}
@@ -130,7 +147,7 @@ func CompareTexts(want, got []string) (_ *record.TextScore, influence []float64)
 	constants := make([]constant, min(len(scored), maxConstantReplies))
 	for k := range constants {
 		row := scored[k*len(scored)/len(constants)]
-		constants[k] = constant{ngrams: newNgrams(want[row]), row: row}
+		constants[k] = constant{ngrams: newNgrams(want[row][0]), row: row}
 	}
 	if reply, count := MostFrequent(replies); count > 1 {
 		constants = append(constants, constant{ngrams: newNgrams(reply), row: -1})
@@ -145,14 +162,14 @@ func CompareTexts(want, got []string) (_ *record.TextScore, influence []float64)
 	}
 	parallel.For(0, len(scored), func(n int) {
 		i := scored[n]
-		reference := newNgrams(want[i])
-		counts[i] = newChrfCounts(reference, newNgrams(got[i]))
+		references := ngramsOfAll(want[i])
+		counts[i] = bestChrfCounts(references, newNgrams(got[i]))
 		addTo(&total, counts[i])
 		distant := replies[(n+len(replies)/2)%len(replies)] // neighboring rows often share a topic
-		addTo(&mismatched, newChrfCounts(reference, newNgrams(distant)))
+		addTo(&mismatched, bestChrfCounts(references, newNgrams(distant)))
 		for k := range constants {
 			if c := &constants[k]; c.row != i {
-				addTo(&c.total, newChrfCounts(reference, c.ngrams))
+				addTo(&c.total, bestChrfCounts(references, c.ngrams))
 			}
 		}
 	})

@@ -33,6 +33,10 @@ const (
 	TooShort      = "too short"
 	OtherWording  = "other wording"
 	WrongAnswer   = "wrong answer"
+	Unchanged     = "unchanged input"
+	TooHigh       = "too high"
+	TooLow        = "too low"
+	NotANumber    = "not a number"
 )
 
 // A Grader grades the single replies of a task.
@@ -43,10 +47,12 @@ type Grader struct {
 	Separator string
 	// IsLabel reports whether a text is one of the task's labels. It is nil if the answers are no labels.
 	IsLabel func(string) bool
+	Scale   *Scale // of the answers, for RSquared
 }
 
 // Grade compares a reply with the expected answer. freeText says whether chrF covers the row.
-func (g Grader) Grade(want, got Answer, correct, freeText bool) (grade record.Grade) {
+func (g Grader) Grade(row Row, got Answer, correct, freeText bool) (grade record.Grade) {
+	want := row.Want
 	if correct {
 		return record.Grade{Score: Maximum(g.Metric)}
 	}
@@ -56,6 +62,8 @@ func (g Grader) Grade(want, got Answer, correct, freeText bool) (grade record.Gr
 		if grade.Score == 1 {
 			grade.Failure = ""
 		}
+	case g.Metric == RSquared:
+		grade = g.Scale.grade(want, got)
 	case want.Kind() == Calls && got.calls == nil && got.malformed == 0:
 		grade.Failure = MissingCall
 	case want.Kind() == Calls || want.noCall:
@@ -63,13 +71,7 @@ func (g Grader) Grade(want, got Answer, correct, freeText bool) (grade record.Gr
 	case want.aliases == nil && (want.value != nil || itemsIn(want, g.ListUnit).lists != nil):
 		grade = g.gradeStructure(want, got)
 	case freeText || g.Separator != "":
-		grade.Failure = lengthFailure(want.text, got.text)
-		if g.Separator != "" {
-			grade = compareItems(splitItems(want.text, g.Separator), splitItems(got.text, g.Separator), itemFailures)
-		}
-		if g.Metric == ChrF {
-			grade.Score = newChrfCounts(newNgrams(want.text), newNgrams(got.text)).score()
-		}
+		grade = g.gradeText(row.References, got.text)
 	case g.IsLabel == nil:
 		grade.Failure = WrongAnswer
 	case g.IsLabel(got.text):
@@ -77,8 +79,31 @@ func (g Grader) Grade(want, got Answer, correct, freeText bool) (grade record.Gr
 	default:
 		grade.Failure = UnknownLabel
 	}
+	if g.Metric == EditF1 {
+		grade.Score = row.scorer()(wordGrams(got.text))
+	}
 	if got.text == "" {
 		grade.Failure = EmptyReply
+	} else if got.text == row.Input && grade.Failure != "" {
+		grade.Failure = Unchanged
+	}
+	return grade
+}
+
+// gradeText grades a wrong reply against the reference that is closest to it.
+func (g Grader) gradeText(references []string, got string) record.Grade {
+	reply, closest, chrF := newNgrams(got), "", -1.0
+	for _, reference := range references {
+		if s := newChrfCounts(newNgrams(reference), reply).score(); s > chrF {
+			closest, chrF = reference, s
+		}
+	}
+	grade := record.Grade{Failure: lengthFailure(closest, got)}
+	if g.Separator != "" {
+		grade = compareItems(splitItems(closest, g.Separator), splitItems(got, g.Separator), itemFailures)
+	}
+	if g.Metric == ChrF {
+		grade.Score = chrF
 	}
 	return grade
 }

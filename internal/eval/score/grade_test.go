@@ -59,17 +59,19 @@ func TestGradeNamesTheFailure(t *testing.T) {
 		{Grader{Separator: ";"}, "a; b", "b", "0.00 missing items [a] []"},
 		{Grader{Metric: BoxF1}, `[{"bbox_2d": [0, 0, 9, 9]}]`, `[{"bbox_2d": [0, 0, 9, 8]}]`, "1.00  [] []"},
 	} {
-		g := c.grader.Grade(Parse(c.want), Parse(c.got), false, c.want == sentence)
+		g := c.grader.Grade(rowOf(c.want), Parse(c.got), false, c.want == sentence)
 		if have := fmt.Sprintf("%.2f %s %v %v", g.Score, g.Failure, g.Missing, g.Extra); have != c.have {
 			t.Errorf("%s for %s: got %s, want %s", c.got, c.want, have, c.have)
 		}
 	}
 }
 
+func rowOf(want string) Row { return Row{Want: Parse(want), References: []string{want}} }
+
 func TestRowChrFEqualsThatOfACorpusOfOne(t *testing.T) {
 	const want, got = "The cat sat on the mat.", "A cat sat on a hat."
-	corpus, _ := CompareTexts([]string{want}, []string{got})
-	if g := (Grader{Metric: ChrF}).Grade(Parse(want), Parse(got), false, true); g.Score != corpus.ChrF || g.Failure != OtherWording {
+	corpus, _ := CompareTexts(references(want), []string{got})
+	if g := (Grader{Metric: ChrF}).Grade(rowOf(want), Parse(got), false, true); g.Score != corpus.ChrF || g.Failure != OtherWording {
 		t.Errorf("got %+v, want %g", g, corpus.ChrF)
 	}
 }

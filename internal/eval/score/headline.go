@@ -22,8 +22,10 @@ type Headline struct {
 	Metric   string      `json:"metric"`
 	Value    float64     `json:"value"`
 	Interval *[2]float64 `json:"interval,omitempty"` // 95%
-	Baseline *float64    `json:"baseline,omitempty"` // of the best constant reply, or of chance
+	Baseline *float64    `json:"baseline,omitempty"` // of BaselineReply, or of chance
 	Before   *float64    `json:"before,omitempty"`   // before training, or at BeforeStep
+	// BaselineReply is empty for chance, and for older records, whose baseline is a constant reply.
+	BaselineReply record.BaselineReply `json:"baseline_reply,omitempty"`
 	// BeforeStep is that of a mean reward. It is 0 unless the rewards changed during the run.
 	BeforeStep int    `json:"before_step,omitempty"`
 	On         string `json:"on"` // what was scored, such as "55 examples"
@@ -54,9 +56,15 @@ func HeadlineOf(run *record.Run) *Headline {
 func TaskHeadline(t *record.Task) *Headline {
 	on := text.Count(t.Examples, "example")
 	if g := t.Graded; g != nil {
-		return &Headline{Metric: g.Metric, Value: g.Value, Interval: g.Interval, Baseline: &g.Baseline, Before: g.Before, On: on}
+		return &Headline{
+			Metric: g.Metric, Value: g.Value, Interval: g.Interval, Before: g.Before, On: on,
+			Baseline: &g.Baseline, BaselineReply: t.BaselineReply,
+		}
 	}
-	h := &Headline{Metric: Accuracy, Value: t.Score.Accuracy, Interval: &t.Score.Interval, Baseline: &t.MajorityBaseline, On: on}
+	h := &Headline{
+		Metric: Accuracy, Value: t.Score.Accuracy, Interval: &t.Score.Interval, On: on,
+		Baseline: new(AccuracyOf(t).Baseline), BaselineReply: t.BaselineReply,
+	}
 	if t.Before != nil {
 		h.Before = &t.Before.Accuracy
 	}
@@ -94,7 +102,9 @@ func (h *Headline) String() string {
 	if h.Interval != nil {
 		details = append(details, "95% CI "+h.Range())
 	}
-	if h.Baseline != nil {
+	if h.Baseline != nil && h.BaselineReply == record.CopiedInput {
+		details = append(details, "baseline "+Format(h.Metric, *h.Baseline)+", by copying the input")
+	} else if h.Baseline != nil {
 		details = append(details, "baseline "+Format(h.Metric, *h.Baseline))
 	}
 	if details != nil {

@@ -118,9 +118,9 @@ func IsFreeText(texts []string) bool {
 // IsSentence reports whether text is too long to be a name or a term, which a reply should match exactly.
 func IsSentence(text string) bool {
 	const minWords, lettersPerWord = 4, 2
-	unspaced := 0 // letters of scripts that do not separate words
+	unspaced := 0
 	for _, r := range text {
-		if unicode.In(r, unicode.Han, unicode.Hiragana, unicode.Katakana, unicode.Thai, unicode.Lao, unicode.Khmer, unicode.Myanmar) {
+		if isUnspaced(r) {
 			unspaced++
 		}
 	}

@@ -24,14 +24,33 @@ func TestChrFMatchesSacreBLEU(t *testing.T) {
 		{"fig", "xyz", 0},
 		{"fig", "", 0},
 	} {
-		if s, _ := CompareTexts(strings.Split(c.want, "|"), strings.Split(c.got, "|")); math.Abs(s.ChrF-c.chrF) > 1e-9 {
+		if s, _ := CompareTexts(references(strings.Split(c.want, "|")...), strings.Split(c.got, "|")); math.Abs(s.ChrF-c.chrF) > 1e-9 {
 			t.Errorf("%q against %q: chrF = %v, want %v", c.got, c.want, s.ChrF, c.chrF)
 		}
 	}
 }
 
+func TestChrFWithSeveralReferences(t *testing.T) {
+	want := [][]string{{"The ferry leaves at noon.", "The boat departs at noon."}, {"The tug left at dawn.", "Early, one barge went."}}
+	const sacreBLEU = 46.18317162411131 // version 2.6.0
+	if s, _ := CompareTexts(want, []string{"The boat goes at noon.", "A tug left early."}); math.Abs(s.ChrF-sacreBLEU) > 1e-9 {
+		t.Errorf("chrF = %v, want %v", s.ChrF, sacreBLEU)
+	}
+}
+
+// references gives each row one reference, or none for an empty text.
+func references(texts ...string) [][]string {
+	all := make([][]string, len(texts))
+	for i, text := range texts {
+		if text != "" {
+			all[i] = []string{text}
+		}
+	}
+	return all
+}
+
 func TestChrFBaselineAndInfluence(t *testing.T) {
-	want := []string{"The ferry leaves at noon.", "", "The barge leaves at dawn.", "The tug leaves at dusk."}
+	want := references("The ferry leaves at noon.", "", "The barge leaves at dawn.", "The tug leaves at dusk.")
 	constant, _ := CompareTexts(want, slices.Repeat([]string{"The ferry barge tug leaves at noon."}, len(want)))
 	if constant.Examples != 3 || constant.ChrF != constant.Baseline || constant.ChrF != constant.Mismatched {
 		t.Errorf("a constant reply scores %+v", constant)
@@ -120,7 +139,7 @@ func FuzzPartialScores(f *testing.F) {
 	f.Add(`["a", ["b"]]`, `[('a',), 'b']`)
 	f.Add("the pier", "\xffpier")
 	f.Fuzz(func(t *testing.T, expected, reply string) {
-		if s, _ := CompareTexts([]string{expected}, []string{reply}); s != nil && !(s.ChrF >= 0 && s.ChrF <= 100+1e-9) {
+		if s, _ := CompareTexts(references(expected), []string{reply}); s != nil && !(s.ChrF >= 0 && s.ChrF <= 100+1e-9) {
 			t.Errorf("chrF = %v", s.ChrF)
 		}
 		if s, _ := CompareLists(parseAll(expected), parseAll(reply)); s != nil && s.Correct > min(s.Expected, s.Predicted) {

@@ -95,7 +95,20 @@ func TaskTables(t *record.Task) (tables []Table) {
 	}
 	if s := after.Text; s != nil {
 		title := fmt.Sprintf("Free text in %s; chrF of the best constant reply is %s", text.Count(s.Examples, "example"), Format(ChrF, s.Baseline))
+		if copied := t.Copy[ChrF]; copied > s.Baseline {
+			title += ", and of a copy of the input " + Format(ChrF, copied)
+		}
 		tables = append(tables, beforeAndAfter(title, "metric", before.Text, s, textRows))
+	}
+	if s := after.Edits; s != nil {
+		title := fmt.Sprintf("Edits of the input in %s; F1 of a copy is 0, and of the best constant reply %s",
+			text.Count(s.Examples, "example"), Format(EditF1, s.Baseline))
+		tables = append(tables, beforeAndAfter(title, "metric", before.Edits, s, editRows))
+	}
+	if s := after.Numbers; s != nil {
+		title := fmt.Sprintf("Numbers in %s; the best constant reply has a mean absolute error of %.4g",
+			text.Count(s.Examples, "example"), s.BaselineMAE)
+		tables = append(tables, beforeAndAfter(title, "metric", before.Numbers, s, numberRows))
 	}
 	if s := after.Confidence; s != nil {
 		tables = append(tables, confidenceTable(s))
@@ -155,6 +168,21 @@ func spanRows(s *record.SpanScore) [][]string {
 }
 
 func textRows(s *record.TextScore) [][]string { return [][]string{{ChrF, Format(ChrF, s.ChrF)}} }
+
+func editRows(s *record.EditScore) [][]string {
+	return [][]string{{EditF1, Format(EditF1, s.F1)}, {"replies that equal the input", strconv.Itoa(s.Unchanged)}}
+}
+
+func numberRows(s *record.NumberScore) [][]string {
+	return [][]string{
+		{"mean absolute error", fmt.Sprintf("%.4g", s.MAE)},
+		{"root mean squared error", fmt.Sprintf("%.4g", s.RMSE)},
+		{"Pearson correlation", fmt.Sprintf("%.3f", s.Pearson)},
+		{"Spearman correlation", fmt.Sprintf("%.3f", s.Spearman)},
+		{RSquared, Format(RSquared, s.RSquared)},
+		{"replies that are not a number", strconv.Itoa(s.Examples - s.Valid)},
+	}
+}
 
 func callRows(s *record.CallScore) [][]string {
 	return [][]string{

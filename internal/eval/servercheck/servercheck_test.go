@@ -127,6 +127,9 @@ func TestDiagnosis(t *testing.T) {
 		"stop token in the content": {label, func(r gjson.Result) response {
 			return response{content: label + digit(r) + "<|im_end|>"}
 		}, 0, "special_tokens", ""},
+		"a second line": {label, func(r gjson.Result) response {
+			return response{content: label + digit(r) + "\nNo"}
+		}, 0, "model", ""},
 		"no stop":       {label, always(response{content: "class_1class_1", finish: "length"}), 0, "no_stop", ""},
 		"other weights": {label, always(response{content: "class_1"}), 1, "model", ""},
 		"no usage":      {label, always(response{content: "class_1", extraTokens: -promptTokens}), 1, "model", "no_usage"},
@@ -169,6 +172,9 @@ func TestOtherWeightsFailOnFreeText(t *testing.T) {
 	}{
 		"late differences of equal quality": {func(r gjson.Result) string {
 			return start + digit(r) + " and it stands there alone, I " + []string{"guess so.", "say."}[digit(r)[0]%2]
+		}, ""},
+		"another last word in every reply": {func(r gjson.Result) string {
+			return start + digit(r) + " and it stands there alone, I believe."
 		}, ""},
 		"early differences of equal quality": {func(r gjson.Result) string {
 			return "The" + []string{"\t, ", "y"}[digit(r)[0]%2] + start[3:] + digit(r) + " and it stands there alone" + []string{", so I do think, yes.", "."}[digit(r)[0]%2]

@@ -20,6 +20,8 @@ const (
 	shortReplyBytes = 200
 	// roundingRate is the share of tokens at which they may choose another one, given the same text before it.
 	roundingRate = 0.03
+	// A reply parts near its end if it shares minSharedTokens with the saved one, and lateShare of the longer of them.
+	lateShare, minSharedTokens = 0.75, 12
 	// clearChange is the number of standard errors from which a paired change of a score is no accident.
 	clearChange = 3
 )
@@ -60,10 +62,15 @@ func (d diagnosis) reportGreedyDifference(g greedyReplies) {
 
 // judgeDifference reports whether rounding cannot explain g. reason is empty, or a clause to append to the count of rows.
 func (d diagnosis) judgeDifference(g greedyReplies) (reason string, beyondRounding bool) {
+	early := g
+	early.differing = filter(g.differing, func(r row) bool { return !d.partsNearEnd(r) })
+	if d.Task.IsFreeText() { // otherwise the end may be the answer, whose score must hold
+		g = early
+	}
 	if g.estimate() < 2 {
 		return "", false
 	}
-	short := filter(g.differing, func(r row) bool { return len(r.saved.Reply) <= shortReplyBytes })
+	short := filter(g.differing, row.isShort)
 	share := stats.Wilson(g.estimate(), max(d.result.Against.Rows, g.estimate()))
 	if !d.Task.IsFreeText() && 2*len(short) > len(g.differing) && share[0] > roundingShare {
 		return "", true
@@ -71,10 +78,25 @@ func (d diagnosis) judgeDifference(g greedyReplies) (reason string, beyondRoundi
 	if change := d.scoreChange(g); change != "" {
 		return ", and " + change, true
 	}
-	if tokens := d.comparedTokens(g); stats.Wilson(len(g.differing), tokens)[0] > roundingRate {
-		return fmt.Sprintf(", and the replies diverge once in %.0f tokens", float64(tokens)/float64(len(g.differing))), true
+	if tokens := d.comparedTokens(early); stats.Wilson(len(early.differing), tokens)[0] > roundingRate {
+		return fmt.Sprintf(", and the replies diverge once in %.0f tokens", float64(tokens)/float64(len(early.differing))), true
 	}
 	return "", false
+}
+
+func (r row) isShort() bool { return len(r.saved.Reply) <= shortReplyBytes }
+
+// partsNearEnd reports whether a long reply follows the saved one for most of its length, which other weights rarely do.
+// A short structured reply does not count, because any model begins it with the same keys.
+func (d diagnosis) partsNearEnd(r row) bool {
+	if r.isShort() && !d.Task.IsFreeText() {
+		return false
+	}
+	shared, longest := commonPrefix(r.saved.Reply, r.verdict.Reply), len(r.saved.Reply)
+	if !r.saved.CutOff {
+		longest = max(longest, len(r.verdict.Reply))
+	}
+	return float64(len(shared)) >= lateShare*float64(longest) && d.tokens(shared) >= minSharedTokens
 }
 
 // scoreChange describes a clear change of the accuracy or of the graded score, or returns "".

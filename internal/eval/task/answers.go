@@ -99,7 +99,7 @@ func (t *Task) readAnswers(o Options) error {
 		t.settings = fmt.Sprint(f.pattern, o.MaxNewTokens)
 	}
 	if corrected {
-		t.settings += fmt.Sprint(" scorer ", score.Version, f.marker, o.Aliases)
+		t.settings += fmt.Sprint(" ", f.marker, " ", o.Aliases)
 	}
 	if f.calls || slices.ContainsFunc(t.examples, example.structured) {
 		t.settings += " by value" // a saved score from a comparison of text is not comparable
@@ -210,8 +210,11 @@ func parseAnswer(text string) score.Answer {
 // answerIn extracts the answer from a reply to x, and parses it.
 func (t *Task) answerIn(x example, r reply) (text string, got score.Answer) {
 	text = t.format.forExample(x).answerOf(r)
-	if got = parseAnswer(text); x.want.Kind() == score.Text && !x.want.ExpectsNoCall() && score.Match(x.want, got) {
-		got = x.want // the scores of labels compare text
+	switch got = parseAnswer(text); {
+	case x.want.Kind() != score.Text || x.want.ExpectsNoCall() || !score.Match(x.want, got):
+		return text, got
+	case x.Chat && !t.format.extracts() && (r.cutOff() || r.whole.cutOff): // the user would receive more
+		return text + "…", score.Verbatim(text + "…")
 	}
-	return text, got
+	return text, x.want // the scores of labels compare text
 }

@@ -32,9 +32,6 @@ func typical(lengths []int) int {
 func (t *Task) generationFormat(f replyFormat, x example) replyFormat {
 	longest := f.maxAnswerTokens // 0 if the user's settings limit the reply
 	f = f.forExample(x)
-	if x.freeText && x.Chat {
-		f.firstLine = false // after a plain prompt, further lines are a base model's next example
-	}
 	switch {
 	case longest == 0:
 	case t.typicalAnswer > 0 && (x.freeText || f.maxAnswerTokens == 0):

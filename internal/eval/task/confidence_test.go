@@ -38,7 +38,7 @@ func TestRepliesRunToTheStopTokenOrCommonLimit(t *testing.T) {
 		{false, "yes", "yes", "yes", wholeReply{"yes", -4, false}},
 		{false, "yes", "yes\n\n", "yes\n", wholeReply{"yes\n\n", -6, false}},
 		{false, "yes", "yes\nno", "yes\n", wholeReply{"yes\nn", -5, true}},
-		{true, "yes", "yes\nno", "yes\n", wholeReply{"yes\nno", -7, false}},
+		{true, "yes", "yes\nno", "yes\nno", wholeReply{"yes\nno", -7, false}},
 		{true, "yes", "yes and no", "yes and", wholeReply{"yes and", -7, true}},
 		{false, "[1]", "[2]\nmore", "[2]\n", wholeReply{"[2]\nm", -5, true}},
 	} {
@@ -47,6 +47,19 @@ func TestRepliesRunToTheStopTokenOrCommonLimit(t *testing.T) {
 		task.examples[0].Chat = c.chat
 		if got := scriptedReply(task, 0, c.text); got.text != c.scored || got.whole != c.want {
 			t.Errorf("%+v: got %+v", c, got)
+		}
+	}
+}
+
+func TestWholeChatReplyIsScored(t *testing.T) {
+	for text, right := range map[string]bool{"gold": true, " gold\n": true, "gold\nNo, it is tin.": false, "gold\n\n\n\n\n\nNo": false} {
+		for _, chat := range []bool{true, false} { // after a plain prompt, further lines are a base model's next example
+			task, err := newTask(t, "{}", Options{}, "gold")
+			must(t, err)
+			task.examples[0].Chat = chat
+			if saved := task.Replies(task.compare([]reply{scriptedReply(task, 0, text)}))[0]; saved.Correct != (right || !chat) {
+				t.Errorf("%q with chat = %v: got %+v", text, chat, saved)
+			}
 		}
 	}
 }

@@ -2,8 +2,10 @@ package task
 
 import (
 	"crypto/sha256"
+	"math"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -38,6 +40,10 @@ func (t *Task) chooseScores() {
 		t.settings += " time spans" // a saved outcome read them as lists or text
 		return
 	}
+	if t.isRegression(want) {
+		t.graded = score.RSquared
+		return
+	}
 	boxes := score.CountBoxAnswers(want, hasImages)
 	t.hasBoxes = boxes > 0
 	t.hasLabels = boxes == 0 && score.AreLabels(want, t.known)
@@ -61,13 +67,13 @@ func (t *Task) chooseScores() {
 		switch x := &t.examples[i]; {
 		case x.want.Kind() == score.Calls || x.ToolCalls != "":
 			calls = true
-		case t.aliasesOf(*x) != nil:
-		case x.want.IsList():
+		case t.aliasesOf(*x) == nil && x.want.IsList():
 			lists++
 		case x.want.Kind() == score.Text:
-			texts = append(texts, x.Answer)
+			text := t.references(*x)[0]
+			texts = append(texts, text)
 			x.freeText = true
-			if score.IsSentence(x.Answer) {
+			if score.IsSentence(text) {
 				sentences++
 			}
 		}
@@ -84,18 +90,33 @@ func (t *Task) chooseScores() {
 		t.graded = score.ItemF1
 	case 2*sentences > len(t.examples):
 		t.graded = score.ChrF
+		t.hasSentences = true
 	}
+}
+
+var arithmetic = lazyregexp.New(`\d\s*[+*×÷^]\s*\d|\d [-/x] \d`)
+
+// isRegression reports whether the answers are estimates of a quantity. A number that is calculated, or is
+// extracted from the question, must be exact.
+func (t *Task) isRegression(want []score.Answer) bool {
+	if scale := score.NewScale(want); scale == nil || !scale.IsContinuous() || t.format.extracts() {
+		return false
+	}
+	exact := count(t.examples, func(_ int, x example) bool {
+		return strings.Contains(x.UserText, x.Answer) || arithmetic.MatchString(x.input)
+	})
+	return 2*exact < len(want)
 }
 
 // summarize sets the scores besides the accuracy. got[i] is o.answers[i], parsed.
 func (t *Task) summarize(o *Outcome, want, got []score.Answer) {
-	references := make([]string, len(want))
+	references := make([][]string, len(want))
 	texts := make([]string, len(want))
 	digest := sha256.New()
 	for i, x := range t.examples {
 		texts[i] = o.answers[i].text
 		if x.freeText {
-			references[i] = x.Answer
+			references[i] = t.references(x)
 		}
 		digest.Write(unicode15.Appendf(nil, "%q", o.replies[i].text))
 	}
@@ -115,23 +136,67 @@ func (t *Task) summarize(o *Outcome, want, got []score.Answer) {
 		o.details.Lists, influence[score.ItemF1] = score.CompareLists(want, got)
 	}
 	o.details.Text, influence[score.ChrF] = score.CompareTexts(references, texts)
+	o.details.Numbers, influence[score.RSquared] = score.CompareNumbers(want, got)
+	switch t.graded {
+	case score.RSquared:
+		o.details.Labels = nil
+	case score.EditF1:
+		rows := make([]score.Row, len(want))
+		for i, x := range t.examples {
+			rows[i] = t.row(x)
+		}
+		o.details.Edits, influence[score.EditF1] = score.CompareEdits(rows, texts, o.correct)
+	}
 	for _, x := range influence[t.mainMetric(o)] {
 		o.influence = append(o.influence, float32(x))
 	}
-	o.details.Repeated = repeatedReply(o, want, got)
+	keys := o.replyKeys()
+	o.details.TopReplyShare = topShare(keys)
+	o.details.Repeated = repeatedReply(o, keys, t.topAnswerShare() < 1)
 	if t.hasShortAnswers() {
 		o.details.Confidence = o.confidenceScore()
 	}
 }
 
-// repeatedReply returns nil unless nearly all replies are equal, also most of those to other expected answers.
-func repeatedReply(o *Outcome, want, got []score.Answer) *record.RepeatedReply {
-	keys, expected := make([]string, len(got)), map[string]bool{}
-	for i := range got {
-		keys[i], expected[want[i].Key()] = got[i].Key(), true
+// replyKeys returns texts that are equal for equal replies. Those that were cut off are compared as far as the
+// shortest of them, because the limit differs between rows.
+func (o *Outcome) replyKeys() []string {
+	const minBytes = 16 // a few bytes begin many replies
+	shortest := math.MaxInt
+	for _, r := range o.answers {
+		if r.whole.cutOff {
+			shortest = min(shortest, max(len(r.text), minBytes))
+		}
 	}
+	keys := make([]string, len(o.answers))
+	for i, r := range o.answers {
+		if r.whole.cutOff && !o.correct[i] {
+			keys[i] = r.text[:min(len(r.text), shortest)]
+		} else {
+			keys[i] = parseAnswer(r.text).ByNumber().Key()
+		}
+	}
+	return keys
+}
+
+// topShare returns the share of the most common key.
+func topShare(keys []string) float64 {
+	_, n := score.MostFrequent(keys)
+	return float64(n) / float64(len(keys))
+}
+
+func (t *Task) topAnswerShare() float64 {
+	keys := make([]string, len(t.examples))
+	for i, x := range t.examples {
+		keys[i] = x.want.Key()
+	}
+	return topShare(keys)
+}
+
+// repeatedReply returns nil unless nearly all replies are equal, also most of those to other expected answers.
+func repeatedReply(o *Outcome, keys []string, answersDiffer bool) *record.RepeatedReply {
 	top, n := score.MostFrequent(keys)
-	if n < score.MinRepeated || float64(n) < repeatedShare*float64(len(keys)) || len(expected) < 2 {
+	if n < score.MinRepeated || float64(n) < repeatedShare*float64(len(keys)) || !answersDiffer {
 		return nil
 	}
 	wronglyRepeated := count(keys, func(i int, key string) bool { return key == top && !o.correct[i] })

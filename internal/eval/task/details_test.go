@@ -38,7 +38,7 @@ func TestChrFReadsChatRepliesBeyondTheFirstLine(t *testing.T) {
 			task.examples[i].Chat = chat
 		}
 		o := scoreReplies(task, "Here it is:\n"+sentence(0), sentence(1)+"\nAnything else?")
-		if o.answers[0].text != want || !slices.Equal(o.correct, []bool{false, true}) || (o.details.Text.ChrF > 90) != chat {
+		if o.answers[0].text != want || !slices.Equal(o.correct, []bool{false, !chat}) || (o.details.Text.ChrF > 90) != chat {
 			t.Errorf("chat = %v: got %+v, correct = %v and %+v", chat, o.answers, o.correct, o.details.Text)
 		}
 	}
@@ -68,11 +68,11 @@ func TestScoresSuitTheAnswers(t *testing.T) {
 	}
 }
 
-func TestAliasesGetNoPartialCredit(t *testing.T) {
+func TestShortAliasesAreScoredByAccuracy(t *testing.T) {
 	task, err := newTask(t, "{}", Options{Aliases: true}, `["the north pier", "pier 1"]`, `["the old south pier"]`)
 	must(t, err)
 	r := task.Result(nil, scoreReplies(task, "pier 1", "pier 2"), 0)
-	if r.Score.Correct != 1 || r.Graded != nil || r.Score.Text != nil || r.Score.Lists != nil {
+	if r.Score.Correct != 1 || r.Graded != nil || r.Score.Lists != nil {
 		t.Errorf("got %+v", r)
 	}
 }

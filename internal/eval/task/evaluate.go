@@ -89,10 +89,7 @@ func (t *Task) compare(replies []reply) *Outcome {
 		if !t.MultipleChoice() {
 			o.answers[i].text, got[i] = t.answerIn(x, replies[i])
 		}
-		if o.correct[i] = score.Match(want[i], got[i]); x.freeText && x.Chat && !o.correct[i] {
-			o.answers[i].text = replyFormat{}.answer(replies[i].text) // chrF reads beyond the first line
-			got[i] = parseAnswer(o.answers[i].text)
-		}
+		o.correct[i] = score.Match(want[i], got[i])
 	})
 	o.parsed = got
 	t.summarize(o, want, got)

@@ -17,7 +17,7 @@ import (
 func (t *Task) Question(i int) *data.Question { return &t.examples[i].Question }
 
 // IsFreeText reports whether most answers are sentences, which a good reply need not match.
-func (t *Task) IsFreeText() bool { return t.graded == score.ChrF }
+func (t *Task) IsFreeText() bool { return t.hasSentences }
 
 // Verdict is a scored reply, with the field names of record.ScoredReply.
 type Verdict struct {

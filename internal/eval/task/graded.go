@@ -28,11 +28,15 @@ func (t *Task) promptGroups() (group []int, groups int) {
 
 // rarelyMatches reports whether good replies seldom equal their answers.
 func (t *Task) rarelyMatches() bool {
-	return t.graded == score.ChrF || t.graded == score.BoxF1 || t.graded == score.SpanIoU
+	return t.hasSentences || t.graded == score.BoxF1 || t.graded == score.SpanIoU || t.graded == score.RSquared
 }
 
-// mainMetric returns t.graded, unless most replies to expected boxes are points, and fewer are boxes.
+// mainMetric returns t.graded, unless most replies to expected boxes are points, and fewer are boxes,
+// or too few different numbers remain after Keep.
 func (t *Task) mainMetric(o *Outcome) string {
+	if t.graded == score.RSquared && o.details.Numbers == nil {
+		return ""
+	}
 	p := o.details.Points
 	if t.graded == score.BoxF1 && p != nil && 2*p.Predicted > p.Examples && 2*o.details.Boxes.Predicted < p.Examples {
 		return score.PointAccuracy
@@ -40,7 +44,8 @@ func (t *Task) mainMetric(o *Outcome) string {
 	return t.graded
 }
 
-// gradedScore returns the main score of r, the record of these outcomes, if it has partial credit. before may be nil.
+// gradedScore returns the main score of r, the record of these outcomes, if it has partial credit. It then sets
+// r.BaselineReply. before may be nil.
 func (t *Task) gradedScore(r *record.Task, before, after *Outcome) *record.GradedScore {
 	find := func(s record.TaskScore) (score.Metric, bool) {
 		all := score.Metrics(r, s)
@@ -53,9 +58,13 @@ func (t *Task) gradedScore(r *record.Task, before, after *Outcome) *record.Grade
 	if !ok {
 		return nil
 	}
+	r.BaselineReply = m.BaselineReply
 	g := &record.GradedScore{Metric: m.Name, Value: m.Value, Baseline: m.Baseline, Interval: t.jackknife(m.Value, after.influence)}
 	if g.Interval != nil {
-		g.Interval = &[2]float64{max(g.Interval[0], 0), min(g.Interval[1], score.Maximum(m.Name))}
+		g.Interval[1] = min(g.Interval[1], score.Maximum(m.Name))
+		if m.Name != score.RSquared {
+			g.Interval[0] = max(g.Interval[0], 0)
+		}
 	}
 	if before == nil || len(before.influence) != len(after.influence) { // an older checkpoint has none
 		return g

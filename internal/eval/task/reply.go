@@ -93,7 +93,7 @@ type replyFormat struct {
 	// Without a marker or a pattern, the answer is all text after the think block.
 	marker    score.Marker
 	pattern   *regexp.Regexp
-	firstLine bool // the answer ends with its first line
+	firstLine bool // after a plain prompt, the answer ends with its first line
 	// maxAnswerTokens ends a reply that is longer than any right answer; 0 does not.
 	maxAnswerTokens int
 	maxTokens       int // with the think block
@@ -115,9 +115,10 @@ func (f replyFormat) String() string {
 	return "the marker " + string(cmp.Or(f.marker, score.None))
 }
 
-// forExample returns the format of the replies to x. JSON and tool calls have no fixed layout, so
-// their length and lines do not end a reply.
+// forExample returns the format of the replies to x. A user receives all lines of a chat's reply. JSON and
+// tool calls have no fixed layout, so their length and lines do not end a reply.
 func (f replyFormat) forExample(x example) replyFormat {
+	f.firstLine = f.firstLine && !x.Chat
 	if f.calls || x.structured() {
 		// After a plain prompt, a base model goes on with other text instead of a stop token.
 		f.firstValue = !f.extracts() && !x.Chat && x.want.Kind() == score.JSON

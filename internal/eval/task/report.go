@@ -43,10 +43,17 @@ func (t *Task) Result(before, after *Outcome, minAccuracy float64) *record.Task 
 	r := &record.Task{
 		Metric: "exact_match", Fingerprint: hex.EncodeToString(t.Fingerprint()), Examples: len(t.examples),
 		MajorityBaseline: t.majorityBaseline(), Score: after.Score(), MinAccuracy: minAccuracy,
+		TopAnswerShare: t.topAnswerShare(),
 	}
 	if t.MultipleChoice() {
 		r.Metric = "multiple_choice"
+	} else {
+		r.ScorerVersion, r.Copy = score.Version, map[string]float64{}
+		for _, m := range t.scoreCopy() {
+			r.Copy[m.Name] = m.Value
+		}
 	}
+	r.BaselineReply = score.AccuracyOf(r).BaselineReply
 	if before != nil {
 		r.Before, r.Change = new(before.Score()), score.PairedChange(before.correct, after.correct)
 		r.Change.SameReplies = before.digest != nil && bytes.Equal(before.digest, after.digest)
@@ -73,6 +80,12 @@ func (o *Outcome) String() string {
 	}
 	if s := o.details.Text; s != nil {
 		line += fmt.Sprintf("; %s %s", score.ChrF, score.Format(score.ChrF, s.ChrF))
+	}
+	if s := o.details.Edits; s != nil {
+		line += fmt.Sprintf("; %s %s", score.EditF1, score.Format(score.EditF1, s.F1))
+	}
+	if s := o.details.Numbers; s != nil && o.influence != nil {
+		line += fmt.Sprintf("; %s %s", score.RSquared, score.Format(score.RSquared, s.RSquared))
 	}
 	return line
 }
@@ -108,6 +121,9 @@ func Print(r *record.Task, log func(string, ...any)) {
 			100*c.Difference, 100*c.Interval[0], 100*c.Interval[1], c.Improved, c.Regressed)
 	}
 	log("  majority-class baseline: %.1f%%", 100*r.MajorityBaseline)
+	if m := score.AccuracyOf(r); m.BaselineReply == record.CopiedInput {
+		log("  a copy of the input: %.1f%%", 100*m.Baseline)
+	}
 	if r.DistinctPrompts > 0 && r.DistinctPrompts < r.Examples {
 		log("  the examples have %s", text.Count(r.DistinctPrompts, "distinct prompt"))
 	}
@@ -145,10 +161,10 @@ func (t *Task) Replies(o *Outcome) []record.ScoredReply {
 
 func (t *Task) grader(o *Outcome) score.Grader {
 	want, _ := t.wanted()
-	g := score.Grader{Metric: t.mainMetric(o), ListUnit: score.ListUnit(want)}
+	g := score.Grader{Metric: t.mainMetric(o), ListUnit: score.ListUnit(want), Scale: score.NewScale(want)}
 	if t.hasLabels {
 		g.IsLabel = func(answer string) bool { return t.known[answer] > 0 }
-	} else if !t.MultipleChoice() && !t.format.extracts() {
+	} else if !t.MultipleChoice() && !t.format.extracts() && !t.aliases {
 		g.Separator = score.ItemSeparator(maps.Keys(t.known))
 	}
 	return g
@@ -156,9 +172,10 @@ func (t *Task) grader(o *Outcome) score.Grader {
 
 // grade names a cut-off reply as such only if it could have become right. A wrong label is cut off where the longest ends.
 func (t *Task) grade(g score.Grader, o *Outcome, i int) record.Grade {
-	grade := g.Grade(t.examples[i].want, o.parsed[i], o.correct[i], t.examples[i].freeText)
+	grade := g.Grade(t.row(t.examples[i]), o.parsed[i], o.correct[i], t.examples[i].freeText)
 	isIncomplete := grade.Failure == score.InvalidJSON || grade.Failure == score.TooShort ||
-		strings.HasPrefix(strings.TrimSpace(t.examples[i].Answer), o.answers[i].text) || t.format.extracts() && o.replies[i].cutOff()
+		strings.HasPrefix(strings.TrimSpace(t.examples[i].Answer), strings.TrimSuffix(o.answers[i].text, "…")) ||
+		t.format.extracts() && o.replies[i].cutOff()
 	if grade.Failure != "" && o.replies[i].whole.cutOff && isIncomplete {
 		grade.Failure = score.CutOff
 	}

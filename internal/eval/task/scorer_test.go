@@ -35,6 +35,8 @@ func TestScorer(t *testing.T) {
 		right, wrong string // a final … cuts the reply off
 	}{
 		{data.Question{Answer: "Rome"}, Options{}, " Rome\nis right…", "In Rome"},
+		{data.Question{Answer: "Rome", Chat: true}, Options{}, " Rome\n", "Rome\nNo, Paris."},
+		{data.Question{Answer: "Rome", Chat: true}, Options{}, "Rome", "Rome…"},
 		{data.Question{Answer: "3+4\n#### 7"}, Options{}, "so\n#### 7", "7\n#### 8"},
 		{data.Question{Answer: "3+4\n#### 7"}, Options{Marker: score.None}, "3+4\n#### 7", "#### 7"},
 		{data.Question{Answer: "3+4\n#### 7"}, lastNumber, "It is 7.", "7 or 8"},

@@ -38,7 +38,8 @@ type Task struct {
 	examples []example
 	rows     int // in the files, before sampling
 
-	graded              string // score.ChrF, ItemF1, BoxF1 or SpanIoU if it suits the answers better than accuracy
+	graded              string // a metric with partial credit, if it suits the answers better than accuracy
+	hasSentences        bool   // chrF suits the answers, whether or not a copy wins by it
 	hasBoxes, hasLabels bool
 	known               map[string]int // rows by their short answers, also of those that are not sampled and of training
 	typicalAnswer       int            // tokens; set by LimitReplies
@@ -65,6 +66,8 @@ type example struct {
 	leavesTagOpen bool
 	// answerLen is the tokens of the answer, or of the longest choice.
 	answerLen int
+	// input is the question without its instruction; see findInputs.
+	input string
 	// expected is the row's answer before the marker or pattern is applied.
 	expected string
 	want     score.Answer
@@ -145,7 +148,12 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 	if err := t.readAnswers(o); err != nil {
 		return nil, err
 	}
+	t.findInputs()
 	t.chooseScores()
+	if t.copyWins() {
+		t.graded = score.EditF1
+	}
+	t.settings += fmt.Sprint(" scorer ", score.Version)
 	for i := range t.examples {
 		t.examples[i].Row = ""
 	}

@@ -169,7 +169,7 @@ func completeSurvey(rec *record.Run, tok *tokenizer.Tokenizer, template *chat.Te
 
 // WithScoredAnswers makes s greedy if the task, which may be nil, showed that a row has one right answer.
 func WithScoredAnswers(s record.Serving, task *record.Task) record.Serving {
-	matchesExactly := task != nil && task.Metric == "exact_match" && (task.Graded == nil || task.Graded.Metric != score.ChrF)
+	matchesExactly := task != nil && task.Metric == "exact_match" && !hasSentences(task)
 	if matchesExactly && !IsGreedy(s) {
 		s.Answers = ExactAnswers
 	} else if reproducesText(task) && !IsGreedy(s) {
@@ -182,7 +182,18 @@ func WithScoredAnswers(s record.Serving, task *record.Task) record.Serving {
 // as in extraction. Sampling then only adds errors. Summaries and chat stay far below this score.
 func reproducesText(task *record.Task) bool {
 	const minChrF = 70
-	return task != nil && task.Graded != nil && task.Graded.Metric == score.ChrF && task.Graded.Value >= minChrF
+	if task == nil || !hasSentences(task) {
+		return false
+	} else if task.Graded.Metric == score.EditF1 {
+		return task.Score.Text.ChrF >= minChrF
+	}
+	return task.Graded.Value >= minChrF
+}
+
+// hasSentences reports whether a task's headline compares free text.
+func hasSentences(task *record.Task) bool {
+	g := task.Graded
+	return g != nil && (g.Metric == score.ChrF || g.Metric == score.EditF1 && task.Score.Text != nil)
 }
 
 // hasAddedWords reports whether tok has added tokens other than tags, as the export of an earlier run may.
