@@ -1,6 +1,7 @@
 package data
 
 import (
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"path"
@@ -11,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
+	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 )
 
@@ -27,7 +29,8 @@ func (s Settings) listClassFolder(dir string, w *walker, use dataset.Use, log fu
 		return nil, nil
 	}
 	var content []byte
-	classes, names := map[string]bool{}, imagesOfSplit(dir, w.images, use, log)
+	unnamed, others := sortOtherFiles(w.ctx, dir)
+	classes, names := map[string]bool{}, imagesOfSplit(dir, slices.Concat(w.images, unnamed), use, log)
 	for _, name := range names {
 		class := path.Base(path.Dir(name))
 		classes[class] = true
@@ -37,6 +40,9 @@ func (s Settings) listClassFolder(dir string, w *walker, use dataset.Use, log fu
 		return nil, nil
 	}
 	log("data: reading %s of %s, with the names of %s as the column \"label\"", text.Count(len(names), "image"), dir, text.Count(len(classes), "folder"))
+	if len(others) > 0 {
+		log("data: leaving out %s of %s without an image, such as %s", text.Count(len(others), "file"), dir, others[0])
+	}
 	c, err := newCache(s.CacheDir, nil)
 	if err != nil {
 		return nil, err
@@ -44,6 +50,22 @@ func (s Settings) listClassFolder(dir string, w *walker, use dataset.Use, log fu
 	list := filepath.Join(c.dir, fmt.Sprintf("classes-%.8x.jsonl", sha256.Sum256(append([]byte(realPath(dir)), content...))))
 	err = atomicfile.EnsureContent(list, content, 0o644)
 	return []file{{name: dir, path: list, size: int64(len(content)), imageDir: dir}}, err
+}
+
+// sortOtherFiles divides the files in folders below dir that have no image's extension by their content.
+func sortOtherFiles(ctx context.Context, dir string) (images, others []string) {
+	all := walker{ctx: ctx, include: []string{"*"}, seen: map[string]bool{}}
+	all.directory(dir) // the first walk has reported any error
+	for _, f := range all.files {
+		switch {
+		case pixels.HasExtension(f.path), filepath.Dir(f.path) == filepath.Clean(dir):
+		case pixels.IsImageFile(f.path):
+			images = append(images, f.path)
+		default:
+			others = append(others, f.path)
+		}
+	}
+	return images, others
 }
 
 // imagesOfSplit returns the relative paths of the images in folders below dir. If folders such as train

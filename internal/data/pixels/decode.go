@@ -9,11 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"image"
+	"image/color"
 	"image/draw"
 	"image/gif"
 	"image/jpeg"
 	"image/png"
 	"io"
+	"slices"
 
 	"golang.org/x/image/bmp"
 	"golang.org/x/image/tiff"
@@ -65,7 +67,12 @@ func decodePNG(file []byte) (image.Image, error) {
 			return m, nil
 		}
 	}
-	return png.Decode(bytes.NewReader(file))
+	const depthAndColorType, rgb16 = 24, "\x10\x02"
+	m, err := png.Decode(bytes.NewReader(file))
+	if _, hasAlpha := m.(*image.NRGBA64); hasAlpha && hasAt(file, depthAndColorType, rgb16) {
+		return nil, errors.New("it has a transparent color of 16 bits, which Pillow reads differently")
+	}
+	return m, err
 }
 
 func decodeJPEG(file []byte) (image.Image, error) {
@@ -85,7 +92,7 @@ func decodeWebP(file []byte) (image.Image, error) {
 	return webp.Decode(bytes.NewReader(file))
 }
 
-// decodeGIF returns the first frame on its canvas, of which it may cover only a part.
+// decodeGIF returns the first frame on its canvas, of which it may cover only a part if it has a transparent color.
 func decodeGIF(r io.Reader) (image.Image, error) {
 	var head bytes.Buffer
 	config, err := gif.DecodeConfig(io.TeeReader(r, &head))
@@ -97,6 +104,10 @@ func decodeGIF(r io.Reader) (image.Image, error) {
 		return nil, err
 	}
 	canvas := image.NewNRGBA(image.Rect(0, 0, config.Width, config.Height))
+	isTransparent := func(c color.Color) bool { return c == color.RGBA{} }
+	if frame.Bounds() != canvas.Bounds() && !slices.ContainsFunc(frame.ColorModel().(color.Palette), isTransparent) {
+		return nil, errors.New("its first frame covers only a part of the canvas, which viewers and Pillow fill differently")
+	}
 	draw.Draw(canvas, frame.Bounds(), frame, frame.Bounds().Min, draw.Src)
 	return canvas, nil
 }
@@ -125,7 +136,7 @@ func detectCodec(file []byte) (*codec, error) {
 	case hasAt(file, 0, "version https://git-lfs"):
 		return nil, errors.New("the file is a Git LFS pointer, not an image; run git lfs pull")
 	}
-	return nil, errors.New("the image is not a PNG, JPEG, WebP, GIF, BMP or TIFF file; convert it to one of those")
+	return nil, unsupportedFormat(file)
 }
 
 // guard runs a decoder, and adds the cause and the fix to its errors and panics.
@@ -135,7 +146,7 @@ func (c *codec) guard(decode func() error) (err error) {
 			err = fmt.Errorf("%v", p)
 		}
 		if err != nil {
-			err = fmt.Errorf("the %s image is damaged or of an unsupported kind (%w); replace it, or save it again with an image editor", c.name, err)
+			err = fmt.Errorf("the %s image is damaged or of an unsupported kind (%w); replace it, or %s", c.name, err, c.convertAdvice())
 		}
 	}()
 	return decode()
@@ -155,8 +166,9 @@ func readHeader(file []byte) (h header, err error) {
 	if h.codec, err = detectCodec(file); err != nil {
 		return h, err
 	}
-	err = h.guard(func() error {
-		config, err := h.config(bytes.NewReader(file))
+	var config image.Config
+	err = h.guard(func() (err error) {
+		config, err = h.config(bytes.NewReader(file))
 		if h.width, h.height = config.Width, config.Height; err == nil && min(h.width, h.height) < 1 {
 			return errors.New("it has no pixels")
 		}
@@ -164,6 +176,14 @@ func readHeader(file []byte) (h header, err error) {
 	})
 	if err != nil {
 		return h, err
+	}
+	if config.ColorModel == color.Gray16Model {
+		return h, errGray16
+	}
+	if h.codec == &tiffCodec {
+		if err := checkTIFF(file); err != nil {
+			return h, fmt.Errorf("the TIFF image has %w, which is not supported; %s", err, convertAdvice)
+		}
 	}
 	if h.width > maxPixels/h.height {
 		return h, fmt.Errorf("the image has %dx%d pixels, more than the limit of %d megapixels; scale it down", h.width, h.height, maxPixels>>20)
@@ -206,6 +226,9 @@ func decode(file []byte, use func(header, image.Image) error) error {
 	})
 	if err != nil {
 		return err
+	}
+	if isDark16(m) {
+		return errDark16
 	}
 	return use(h, m)
 }

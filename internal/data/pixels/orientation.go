@@ -56,8 +56,9 @@ var xmpOrientation = lazyregexp.New(`tiff:Orientation(?:="|>)([1-8])`)
 
 // readOrientation prefers EXIF to XMP, as Pillow does. Like viewers, it ignores damaged metadata.
 func readOrientation(exif, xmp []byte) orientation {
-	if o, found := exifOrientation(bytes.TrimPrefix(exif, []byte(exifPrefix))); found && 1 <= o && o <= 8 {
-		return o
+	const tagOrientation = 0x0112
+	if o, found := tagValue(bytes.TrimPrefix(exif, []byte(exifPrefix)), tagOrientation); found && 1 <= o && o <= 8 {
+		return orientation(o)
 	} else if match := xmpOrientation.FindSubmatch(xmp); !found && match != nil {
 		return orientation(match[1][0] - '0')
 	}
@@ -83,16 +84,17 @@ func findTag(tiff []byte, tag uint16) ([]byte, binary.ByteOrder) {
 	return nil, order
 }
 
-func exifOrientation(tiff []byte) (o orientation, found bool) {
-	const orientationTag, longType, signedLongType = 0x0112, 4, 9
-	entry, order := findTag(tiff, orientationTag)
+// tagValue returns the value of a tag that has one integer.
+func tagValue(tiff []byte, tag uint16) (value int, found bool) {
+	const longType, signedLongType = 4, 9
+	entry, order := findTag(tiff, tag)
 	if entry == nil {
 		return 0, false
 	}
 	if kind := order.Uint16(entry[2:]); kind == longType || kind == signedLongType {
-		return orientation(order.Uint32(entry[8:])), true
+		return int(order.Uint32(entry[8:])), true
 	}
-	return orientation(order.Uint16(entry[8:])), true
+	return int(order.Uint16(entry[8:])), true
 }
 
 func noMetadata([]byte) (exif, xmp []byte) { return nil, nil }

@@ -31,7 +31,8 @@ type MissingError string
 func (e MissingError) Error() string { return fmt.Sprintf("%.200q: %v", string(e), fs.ErrNotExist) }
 func (e MissingError) Unwrap() error { return fs.ErrNotExist }
 
-var extensions = strings.Fields(".png .jpg .jpeg .webp .gif .bmp .tif .tiff")
+// extensions are those of image files. The formats from .avif on get advice to convert them.
+var extensions = strings.Fields(".png .jpg .jpeg .jpe .jfif .webp .gif .bmp .tif .tiff .avif .heic .heif .jxl .jp2")
 
 // HasExtension reports whether a name ends like that of an image file.
 func HasExtension(name string) bool {
