@@ -209,6 +209,9 @@ func (p *pass) openVideo(d *document, v chat.Video) (part string, err error) {
 	ignored := ""
 	if v = p.locateVideo(root, v); v.Frames != nil {
 		video.imageFile, err = p.images.openList(v, resolve)
+		if p.images.timesSample(v) {
+			p.Correct("the frames that are chosen from a folder keep their times")
+		}
 		if v.Count != 0 || v.Start != nil || v.End != nil {
 			ignored = `"nframes", "video_start" or "video_end" of a list of frames, which keeps all of them`
 		}
@@ -248,7 +251,7 @@ func (t *ImageTable) openList(v chat.Video, resolve videoResolver) (*imageFile, 
 		}
 		frames[i] = Image{Path: f.Path, Hash: f.Hash, Width: f.Width, Height: f.Height}
 	}
-	return t.openFrames(frames, v.VideoOptions)
+	return t.openFrames(frames, v)
 }
 
 func (p *pass) openVideoFile(f *file, v chat.Video, resolve videoResolver) (*imageFile, error) {

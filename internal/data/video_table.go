@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
+	"github.com/gofsdp/gofsdp/model/visionfamily"
 )
 
 // VideoSettings say how the videos of rows are found, sampled and sized. A zero means the default.
@@ -48,8 +49,8 @@ func (s VideoSettings) check(bad func(key, format string, args ...any)) {
 
 // Video describes the chosen frames of a video. The model reads them in pairs, each like an image.
 type Video struct {
-	Indices []int   // of the chosen frames in the file or list; their number is even
-	Length  int     // the frames of the whole file, or those of a list as in Indices
+	Indices []int   // of the chosen frames in the file, folder or list; their number is even
+	Length  int     // the frames of the whole file or folder, or those of a list as in Indices
 	Rate    float64 // frames per second of the file or list
 	// Times has each pair's position on the time axis, counted from the first. It is nil if the model reads
 	// a timestamp before each pair.
@@ -87,9 +88,9 @@ func (s *Stats) countImages(t *ImageTable) {
 }
 
 // openFrames returns the entry of a list of frames, without numbering it.
-func (t *ImageTable) openFrames(frames []Image, o chat.VideoOptions) (*imageFile, error) {
+func (t *ImageTable) openFrames(frames []Image, given chat.Video) (*imageFile, error) {
 	first, h := frames[0], sha256.New()
-	v := &Video{Frames: frames, Rate: cmp.Or(o.SampleFPS, o.FPS, t.videos.FPS), Length: len(frames) + len(frames)%2}
+	v := &Video{Frames: frames, Rate: cmp.Or(given.SampleFPS, given.FPS, t.videos.FPS), Length: len(frames) + len(frames)%2}
 	for i, frame := range frames {
 		if frame.Width != first.Width || frame.Height != first.Height {
 			return nil, fmt.Errorf("frame %d has %dx%d pixels, but the first has %dx%d; give all frames one size",
@@ -101,7 +102,20 @@ func (t *ImageTable) openFrames(frames []Image, o chat.VideoOptions) (*imageFile
 	for i := range v.Length {
 		v.Indices = append(v.Indices, i)
 	}
-	return t.addVideo(Image{Path: first.Path, Width: first.Width, Height: first.Height, Video: v}, v.Rate)
+	sampledRate := v.Rate
+	if t.timesSample(given) {
+		for k := range v.Indices { // the last of an odd number of frames is repeated
+			v.Indices[k] = given.Numbers[min(k, len(frames)-1)]
+		}
+		v.Length = given.Numbers[len(frames)-1] + 1
+		sampledRate = float64(len(v.Indices)) / float64(v.Length) * v.Rate
+	}
+	return t.addVideo(Image{Path: first.Path, Width: first.Width, Height: first.Height, Video: v}, sampledRate)
+}
+
+// timesSample reports whether v is a sample of a folder's frames, and the model is told their times.
+func (t *ImageTable) timesSample(v chat.Video) bool {
+	return v.Numbers != nil && t.timing().time != visionfamily.TimeInPairs
 }
 
 // addVideo sizes and times a video whose frames are chosen, at sampledRate per second. It returns the table's entry for it.

@@ -416,6 +416,27 @@ func TestFolderIsAListOfItsFrames(t *testing.T) {
 	}
 }
 
+func TestFolderKeepsTheTimesOfItsChosenFrames(t *testing.T) {
+	for family, want := range map[string]string{
+		"qwen3_vl":   "<3.2 seconds>[vvvv]<16.2 seconds>[vvvv]q []",
+		"qwen2_5_vl": "[vvvvvvvv]q [0 20]", // 4 frames of 20 s, at 2 positions per second
+	} {
+		o := videoOptions(t, family)
+		s := imageSettings(t, o, "a.jsonl", videoRow(`{"video": "clip", "sample_fps": 2}`, "<video>q", "a"))
+		s.Videos.MaxFrames = 4
+		must(t, os.Mkdir(filepath.Join(filepath.Dir(s.Path[0]), "clip"), 0o777))
+		for i := range 40 {
+			writeBeside(t, s, fmt.Sprintf("clip/%d.png", i), testImages["A.png"])
+		}
+		d := mustOpen(t, s, o)
+		v := d.Images.At(0).Video
+		got := fmt.Sprint(spellVideos(d, readWithEnds(d.Train, 0, 0).IDs), " ", v.Times)
+		if got != want || !slices.Equal(v.Indices, []int{0, 13, 26, 39}) || !strings.Contains(fmt.Sprint(d.Corrections()), "keep their times") {
+			t.Errorf("%s: got %s with %+v and %q, want %s", family, got, v.Indices, d.Corrections(), want)
+		}
+	}
+}
+
 func TestPyAVAdvisedTemplateReadsSegments(t *testing.T) {
 	testvideo.Need(t)
 	o := videoOptions(t, "qwen2_vl")

@@ -27,6 +27,8 @@ const VideoTag = "<video>"
 type Video struct {
 	Path   string   `json:",omitempty"`
 	Frames []string `json:",omitempty"` // paths
+	// Numbers has the positions of Frames in their folder, if those are only a sample of it. It ends with the last position.
+	Numbers []int `json:"-"`
 	VideoOptions
 }
 

@@ -30,15 +30,21 @@ func (r Root) Locate(v chat.Video, maxFrames int) chat.Video {
 	name := r.Strip(Source{Name: v.Path}).Name
 	resolved, err := r.ResolveVideo(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		for _, extension := range append(slices.Clip(videofile.Extensions), ".gif") {
+		for _, extension := range slices.Concat(videofile.Extensions, videofile.AmbiguousExtensions) {
 			if _, err := os.Lstat(pixels.Join(r.Dir, name+extension)); err == nil {
 				v.Path += extension
 				break
 			}
 		}
 	} else if err == nil {
-		for _, frame := range framesIn(resolved, maxFrames) {
-			v.Frames = append(v.Frames, strings.TrimSuffix(v.Path, "/")+"/"+frame)
+		all := framesIn(resolved)
+		n := min(len(all), max(maxFrames, 2))
+		for k := range n {
+			number := k * (len(all) - 1) / (n - 1)
+			v.Frames = append(v.Frames, strings.TrimSuffix(v.Path, "/")+"/"+all[number])
+			if n < len(all) {
+				v.Numbers = append(v.Numbers, number)
+			}
 		}
 	}
 	if v.Frames != nil {
@@ -47,8 +53,8 @@ func (r Root) Locate(v chat.Video, maxFrames int) chat.Video {
 	return v
 }
 
-// framesIn returns nil unless dir is a folder with at least two images.
-func framesIn(dir string, maxFrames int) []string {
+// framesIn returns the images of a folder in numeric order, or nil unless it has at least two.
+func framesIn(dir string) []string {
 	entries, _ := os.ReadDir(dir) // reading it as a file reports the error
 	var all []string
 	for _, e := range entries {
@@ -60,11 +66,7 @@ func framesIn(dir string, maxFrames int) []string {
 		return nil
 	}
 	slices.SortFunc(all, func(a, b string) int { return cmp.Compare(padNumbers(a), padNumbers(b)) })
-	chosen := make([]string, min(len(all), max(maxFrames, 2)))
-	for k := range chosen {
-		chosen[k] = all[k*(len(all)-1)/(len(chosen)-1)]
-	}
-	return chosen
+	return all
 }
 
 var digits = lazyregexp.New(`\d+`)

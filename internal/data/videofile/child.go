@@ -59,6 +59,7 @@ type reply struct {
 	BlankPackets          int     // that hold only zeros
 	LastTime, HeaderTime  float64 // in seconds: of the last packet, and the file's duration
 	CountPixels           float64 // that must be decoded to count the frames
+	HasUnknownTimes       bool    // the counted frames cannot be matched with the packets' times
 }
 
 // child is a Python process that serves one request at a time. It exits when its input closes, even if this process is killed.

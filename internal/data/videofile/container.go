@@ -1,9 +1,11 @@
 package videofile
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/binary"
 	"io"
+	"math"
 	"math/bits"
 	"slices"
 	"strings"
@@ -15,10 +17,11 @@ var firstBoxes = strings.Fields("ftyp styp moov mdat wide free skip pnot uuid")
 // checkContainer refuses a file of another format, or one that is shorter than its headers say. sized is false if
 // those do not give its size.
 func checkContainer(f io.ReaderAt, size int64) (sized bool, _ error) {
-	head := make([]byte, 256)
+	head := make([]byte, 4096)
 	n, _ := f.ReadAt(head, 0) // hashing reports a failure
 	hasAt := func(offset int, magic string) bool { return bytes.HasPrefix(head[offset:], []byte(magic)) }
 	var declared uint64
+	remedy := "copy or download it again"
 	switch {
 	case n == 0:
 		return false, badFilef("the video is empty; replace it")
@@ -30,14 +33,22 @@ func checkContainer(f io.ReaderAt, size int64) (sized bool, _ error) {
 		if length := binary.LittleEndian.Uint32(head[4:]); length != 0 && length != 1<<32-1 {
 			declared = uint64(length) // some writers count the 8 bytes of this header too
 		}
-	case hasAt(0, "FLV"), hasAt(0, "GIF8"):
+	case hasAt(0, "FLV"):
+		declared, remedy = flvSize(f, head, uint64(size)), remedy+", or, if it is a recording that was interrupted, "+convertAdvice
+	case hasAt(0, "GIF8"):
+		if isCutGIF(io.NewSectionReader(f, 0, size)) {
+			return false, badFilef("the video is incomplete: it ends inside a frame; %s", remedy)
+		}
+	case isTransportStream(head):
+		return false, badFilef("the video is an MPEG transport stream, which is not supported; " +
+			"copy it into an MP4 file with: ffmpeg -i FILE -an -c:v copy NEW.mp4")
 	case hasAt(0, "version https://git-lfs"):
 		return false, badFilef("the file is a Git LFS pointer, not a video; run git lfs pull")
 	default:
 		return false, badFilef("the video is not an MP4, MOV, WebM, Matroska, AVI, FLV or GIF file; %s", convertAdvice)
 	}
 	if declared > uint64(size) {
-		return false, badFilef("the video is incomplete: it has %d of at least %d bytes; copy or download it again", size, declared)
+		return false, badFilef("the video is incomplete: it has %d of at least %d bytes; %s", size, declared, remedy)
 	}
 	return declared > 0, nil
 }
@@ -85,4 +96,62 @@ func matroskaSize(head []byte) uint64 {
 		end += idBytes + n + length
 	}
 	return end
+}
+
+// isTransportStream looks for the sync bytes of three packets (ITU-T H.222.0, 2.4.3). In M2TS, four bytes precede each.
+func isTransportStream(head []byte) bool {
+	const packet, sync = 188, 0x47
+	return slices.ContainsFunc([]int{0, 4}, func(prefix int) bool {
+		stride := prefix + packet
+		return head[prefix] == sync && head[prefix+stride] == sync && head[prefix+2*stride] == sync
+	})
+}
+
+// flvSize returns the size that the metadata gives, or else the end of the last tag (FLV 10.1, annex E).
+func flvSize(f io.ReaderAt, head []byte, size uint64) (end uint64) {
+	const audio, video, script, backPointer = 8, 9, 18, 4
+	if _, value, _ := bytes.Cut(head, []byte("\x00\x08filesize\x00")); len(value) >= 8 {
+		if declared := math.Float64frombits(binary.BigEndian.Uint64(value)); declared >= 1 && declared < 1<<62 {
+			return uint64(declared)
+		}
+	}
+	var tag [11]byte
+	for at := uint64(binary.BigEndian.Uint32(head[5:])) + backPointer; at < size; at = end + backPointer {
+		clear(tag[:])
+		f.ReadAt(tag[:], int64(at)) // the last tag may be shorter
+		if !slices.Contains([]byte{audio, video, script}, tag[0]) {
+			break
+		}
+		end = at + uint64(len(tag)) + uint64(binary.BigEndian.Uint32(tag[:])&(1<<24-1))
+	}
+	return end
+}
+
+// isCutGIF reports whether a file ends inside one of its blocks (GIF89a, appendix B). Some complete ones lack the trailer.
+func isCutGIF(f io.Reader) (isCut bool) {
+	const extension, image = 0x21, 0x2c
+	r := bufio.NewReader(f)
+	// read skips n bytes, and returns the next one, or 0 after the end.
+	read := func(n int) byte {
+		r.Discard(n) // ReadByte then fails too
+		b, err := r.ReadByte()
+		isCut = isCut || err != nil
+		return b
+	}
+	paletteBytes := func(flags byte) int { return int(flags>>7) * 3 << (flags&7 + 1) }
+	read(paletteBytes(read(10)) + 1)
+	for !isCut {
+		switch kind, _ := r.ReadByte(); kind {
+		case extension:
+			read(0)
+		case image:
+			read(paletteBytes(read(8)))
+		default:
+			return false
+		}
+		for length := read(0); length > 0; {
+			length = read(int(length))
+		}
+	}
+	return true
 }

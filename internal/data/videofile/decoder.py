@@ -122,15 +122,19 @@ def is_blank(packet: Any) -> bool:
     return len(data) >= 8 and not any(data[:8]) and not bytes(data).strip(b"\0")
 
 
+def is_shown(packet: Any, codec: str) -> bool:
+    """VP8 has packets that only update a reference frame; they lack the bit show_frame (RFC 6386, 9.1)."""
+    return not packet.is_discard and (codec != "vp8" or bool(memoryview(packet)[0] & 0x10))
+
+
 def list_packets(stream: Any, limit: int) -> tuple[list[Packet], bool]:
     """Returns at most limit + 1 packets in the order of decoding, and whether their times identify their frames."""
     packets = []
-    # AVI stores no times of presentation, and VP8 has packets without a frame.
-    is_timed = stream.container.format.name != "avi" and stream.codec_context.name != "vp8"
+    is_timed = stream.container.format.name != "avi"  # which stores no times of presentation
     for packet in demux(stream):
         is_timed = is_timed and packet.pts is not None
         when = packet.dts if packet.pts is None or stream.container.format.name == "avi" else packet.pts
-        packets.append(Packet(when or 0, packet.is_keyframe, not packet.is_discard, is_blank(packet)))
+        packets.append(Packet(when or 0, packet.is_keyframe, is_shown(packet, stream.codec_context.name), is_blank(packet)))
         if len(packets) > limit:
             break
     times = [p.time for p in packets if p.is_shown]
@@ -192,7 +196,7 @@ def scan(request: Request, reply: dict[str, Any]) -> None:
         info: dict[str, Any] = {"Orientation": orientation(first), "HDR": first.color_trc in HDR_TRANSFERS}
         info.update(PixelAspect=float(stream.sample_aspect_ratio or 1), BadStart=bool(errors) or first.is_corrupt)
         to_rgb(first, av.video.reformatter.VideoReformatter())  # not all pixel formats can be converted
-        times = sorted(p.time for p in packets if p.is_shown)
+        times = shown_times(packets)
         if is_timed and first.pts is not None:
             # No player can show the frames that precede the first key frame.
             start = min(first.pts, next((p.time for p in packets if p.is_key), first.pts))
@@ -207,11 +211,13 @@ def scan(request: Request, reply: dict[str, Any]) -> None:
         if not rate or rate * tick == 1 and rate > 1.5 * measured:  # the header gives only the unit of time
             rate = measured
         drift = max(abs((t - times[0]) * tick - i / rate) for i, t in enumerate(times))
-        if "FirstTime" not in info:
-            info.update(Drift=drift)
-        elif drift > MAX_DRIFT or times[0] * tick - origin > MAX_DRIFT:
+        needs_timeline = drift > MAX_DRIFT or times[0] * tick - origin > MAX_DRIFT
+        missing = abs(len(times) - info["Frames"])  # counted frames get the packets' times in order
+        if missing and (needs_timeline or missing / rate > MAX_DRIFT):
+            reply["HasUnknownTimes"] = True
+        elif needs_timeline:
             if drift > MAX_DRIFT:
-                periods = sorted(b - a for a, b in itertools.pairwise(times))
+                periods = sorted(b - a for a, b in itertools.pairwise(times) if b > a)
                 rate = min(max(rate, 1 / tick / periods[len(periods) // 2]), MAX_RESAMPLED_RATE)
             origin = min(origin / tick, times[0])
             info.update(Frames=round((times[-1] - origin) * tick * rate) + 1, Timeline=Timeline(Origin=origin, Step=1 / rate / tick))
@@ -267,19 +273,31 @@ def requested_frames(request: Request, errors: list[str]) -> Iterator[tuple[int,
 
 def counted_frames(request: Request, errors: list[str]) -> Iterator[tuple[int, Any]]:
     """Decodes the file from its start to the last requested frame."""
-    wanted, is_damaged = set(request["indices"]), False
+    wanted: dict[int, list[int]] = {}
+    times = shown_times(read_packets(request)) if request["timeline"] else []
+    for index in request["indices"]:
+        wanted.setdefault(shown_at(index, times, request["timeline"]), []).append(index)
+    is_damaged = False
     with open_stream(request) as stream:
-        for index, frame in zip(range(max(wanted) + 1), decode_all(stream, errors), strict=False):
+        for position, frame in zip(range(max(wanted) + 1), decode_all(stream, errors), strict=False):
             is_damaged = frame is None or frame.is_corrupt or is_damaged and not frame.key_frame
-            if index in wanted and not is_damaged:
-                yield index, frame
+            if not is_damaged:
+                yield from ((index, frame) for index in wanted.get(position, ()))
+
+
+def read_packets(request: Request) -> list[Packet]:
+    with open_stream(request) as stream:
+        return list_packets(stream, request["max_frames"])[0]
+
+
+def shown_times(packets: list[Packet]) -> list[int]:
+    return sorted(p.time for p in packets if p.is_shown)
 
 
 def timed_frames(request: Request, start: int, errors: list[str]) -> Iterator[tuple[int, Any]]:
     """Decodes only from the key frame before each requested frame."""
-    with open_stream(request) as stream:
-        packets, _ = list_packets(stream, request["max_frames"])
-    times = sorted(p.time for p in packets if p.is_shown and p.time >= start)
+    packets = read_packets(request)
+    times = [t for t in shown_times(packets) if t >= start]
     wanted: dict[int, list[int]] = {}
     for index in request["indices"]:
         if (position := shown_at(index, times, request["timeline"])) < len(times):

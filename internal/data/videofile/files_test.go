@@ -224,18 +224,55 @@ func TestPyAVReadsTimesAndShapeAsPlayersDo(t *testing.T) {
 	}
 }
 
-func TestPyAVWarnsOfHDRAndOfVariableRateWithoutTimestamps(t *testing.T) {
+func TestPyAVKeepsTheTimesOfVP8AndAVI(t *testing.T) {
 	testvideo.Need(t)
 	dir := t.TempDir()
-	hdr, paused := moving(dir+"/hdr.mp4", 4), moving(dir+"/paused.webm", 20)
-	hdr.Transfer, hdr.PixelFormat = 18, "yuv420p10le"
+	paused, late, dropped := moving(dir+"/paused.webm", 20), moving(dir+"/late.mkv", 4), moving(dir+"/dropped.avi", 20)
 	paused.Codec, paused.Times = "libvpx", append(count(0, 10), count(100, 110)...)
-	testvideo.Encode(t, hdr, paused)
+	late.Codec, late.Sound, late.Times = "libvpx", true, count(20, 24)
+	dropped.Codec, dropped.Times = "mpeg4", paused.Times
+	testvideo.Encode(t, paused, late, dropped)
+	plain := testvideo.Decode(t, paused.Path, late.Path, dropped.Path)
 	d, _ := testDecoder(t, defaultLimits)
-	for path, want := range map[string]string{hdr.Path: "is HDR", paused.Path: "s off"} {
-		if got := strings.Join(scanned(t, d, path).Info.Warnings(), "\n"); !strings.Contains(got, want) || (got == "") != (want == "") {
-			t.Errorf("%s: got %q, want %q", path, got, want)
+	for i, c := range []struct {
+		path           string
+		indices, shown []int
+	}{
+		{paused.Path, []int{0, 9, 50, 99, 100, 109}, []int{0, 9, 9, 9, 10, 19}},
+		{late.Path, []int{0, 10, 20, 21, 23}, []int{0, 0, 0, 1, 3}},
+		{dropped.Path, []int{0, 9, 50, 99, 100, 109}, []int{0, 9, 9, 9, 10, 19}},
+	} {
+		clip := scanned(t, d, c.path, c.indices...)
+		if want := c.indices[len(c.indices)-1] + 1; clip.Info.Frames != want || math.Abs(clip.Info.Rate-10) > 0.01 {
+			t.Errorf("%s: got %+v, want %d frames", c.path, clip.Info, want)
 		}
+		for k, got := range framesOf(t, d, clip) {
+			if !bytes.Equal(got, plain[i][c.shown[k]]) {
+				t.Errorf("%s: index %d is not frame %d", c.path, c.indices[k], c.shown[k])
+			}
+		}
+	}
+}
+
+func TestPyAVWarnsOfHDR(t *testing.T) {
+	testvideo.Need(t)
+	hdr := moving(t.TempDir()+"/hdr.mp4", 4)
+	hdr.Transfer, hdr.PixelFormat = 18, "yuv420p10le"
+	testvideo.Encode(t, hdr)
+	d, _ := testDecoder(t, defaultLimits)
+	if got := strings.Join(scanned(t, d, hdr.Path).Info.Warnings(), "\n"); !strings.Contains(got, "is HDR") {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestPyAVRefusesTransportStreams(t *testing.T) {
+	testvideo.Need(t)
+	files := []testvideo.File{moving(t.TempDir()+"/a.ts", 4), moving(t.TempDir()+"/a.m2ts", 4)}
+	testvideo.Encode(t, files...)
+	d, _ := testDecoder(t, defaultLimits)
+	for _, f := range files {
+		_, err := d.Scan(t.Context(), f.Path)
+		wantBadFile(t, err, "MPEG transport stream")
 	}
 }
 
@@ -243,9 +280,11 @@ func TestPyAVRefusesIncompleteFiles(t *testing.T) {
 	testvideo.Need(t)
 	dir := t.TempDir()
 	var files []testvideo.File
-	for _, name := range []string{"index-first.mp4", "unsized.mp4", "index-last.mp4", "a.mkv", "a.avi"} {
+	for _, name := range []string{"index-first.mp4", "unsized.mp4", "index-last.mp4", "a.mkv", "a.avi", "a.flv", "live.flv", "a.gif"} {
 		files = append(files, testvideo.Lossless(moving(filepath.Join(dir, name), 20)))
 	}
+	files[6].Muxer = options{"flvflags": "no_duration_filesize"}
+	files[7].Codec, files[7].PixelFormat, files[7].Options = "gif", "rgb8", nil
 	files[0].Muxer, files[1].Muxer = options{"movflags": "faststart"}, options{"movflags": "faststart"}
 	testvideo.Encode(t, files...)
 	rewrite(t, files[1].Path, func(b []byte) []byte { // the last box may leave its size open

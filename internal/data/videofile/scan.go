@@ -28,7 +28,6 @@ type Info struct {
 
 	HDR         bool
 	BadStart    bool      // the first frame may be undecodable
-	Drift       float64   // if frames are found by counting, the most seconds by which index / Rate differs from a frame's own time
 	Timeline    *Timeline // set if the frames are resampled
 	PixelAspect float64   // a stored pixel's width over its height
 	KeyDistance float64   // the mean number of frames that are decoded to get one
@@ -74,10 +73,6 @@ func (i Info) stretch() float64 {
 func (i Info) Warnings() (warnings []string) {
 	if i.HDR {
 		warnings = append(warnings, "the video is HDR, and its colors are not tone-mapped, so they look pale; convert it to SDR")
-	}
-	if i.Drift > maxDrift {
-		warnings = append(warnings, fmt.Sprintf("the video has a variable frame rate, so the times of its frames are up to %.1f s off; "+
-			"convert it with: ffmpeg -i FILE -fps_mode cfr NEW.mp4", i.Drift))
 	}
 	return warnings
 }
@@ -154,6 +149,9 @@ func (d *Decoder) checkScan(r reply, sized, padded bool) error {
 		return badFilef("the video is incomplete: only zeros follow %.1f of its %.1f s; copy or download it again", r.LastTime, r.HeaderTime)
 	case r.Problem != "":
 		return badFilef("the video is damaged or of an unsupported kind (%.200q); replace it, or %s", r.Problem, convertAdvice)
+	case r.HasUnknownTimes:
+		return badFilef("the video has %d frames in %d packets, so their times are unknown; "+
+			"convert it with: ffmpeg -i FILE -an -fps_mode cfr NEW.mp4", r.Info.Frames, r.Packets)
 	case r.Info.Frames < 2:
 		return badFilef("the video has only one frame; give it as an image")
 	case !r.Info.isUsable():
@@ -218,7 +216,7 @@ func (d *Decoder) verify(ctx context.Context, path string, info Info) error {
 }
 
 // scanVersion changes with the meaning of Info.
-const scanVersion = 2
+const scanVersion = 3
 
 // scanPath returns the file that caches a scan, or "".
 func (d *Decoder) scanPath(path string, s stamp) string {

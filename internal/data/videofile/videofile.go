@@ -85,6 +85,9 @@ const ScaleAdvice = "scale the files down once, as with: ffmpeg -i FILE -an -vf 
 // Extensions are those of video files, but not of GIFs, which may be images. The formats from .wmv on get advice to convert them.
 var Extensions = strings.Fields(".mp4 .m4v .mov .mkv .webm .avi .flv .3gp .wmv .mpg .mpeg .m2ts .ogv")
 
+// AmbiguousExtensions are those of videos and of other files: images, and TypeScript.
+var AmbiguousExtensions = strings.Fields(".gif .ts .mts")
+
 // HasExtension reports whether a name ends like that of a video file.
 func HasExtension(name string) bool {
 	return slices.Contains(Extensions, strings.ToLower(filepath.Ext(name)))
