@@ -110,8 +110,8 @@ func (r coordinateRules) apply(m *chat.Message) (sorted shapedMessage) {
 		var i int
 		if sorted.isCorrected, i = r.convention.Resolve(shapes); i >= 0 {
 			sorted.ambiguous = shapes[i].Excerpt(*texts[in[i]].text)
-		} else if !slices.ContainsFunc(shapes, boxes.Shape.IsCoordinate) {
-			sorted.ambiguous = boxes.BlockLayout(m.Content)
+		} else {
+			sorted.ambiguous = boxes.BlockLayout(m.Content, shapes)
 		}
 	}
 	for _, t := range texts {

@@ -94,15 +94,27 @@ func (c Convention) Resolve(shapes []Shape) (changed bool, ambiguous int) {
 	return true, -1
 }
 
-// blockLayout matches the header of a Markdown table of boxes, or a YAML block list under the name of a box or a point.
-var blockLayout = lazyregexp.New(`(?im)^ *\|(.*\|)? *(bbox\w*|bounding box|x_?1 *\| *y_?1|x_?min *\| *y_?min) *\|.*\n.*\n.*\d|` +
-	`\b(\w*box\w*|point_2d|coordinates?): *(\n *- *[\d.]+ *){2}`)
+var (
+	// boxTable matches the header of a Markdown table of boxes.
+	boxTable = lazyregexp.New(`(?im)^ *\|(.*\|)? *(bbox\w*|bounding box|x_?1 *\| *y_?1|x_?min *\| *y_?min) *\|.*\n.*\n.*\d`)
+	// numberList matches a key whose value is a YAML block list that starts with two numbers, or with a list of those.
+	numberList = lazyregexp.New(`([\w-]+)["']?:[ \t]*(?:\r?\n[ \t]*(?:- +)+-?[\d.]+[ \t]*(?:#.*)?){2}(?:\r?\n|$)`)
+)
 
-// BlockLayout returns the first line of a Markdown table or a YAML block list with coordinates that Find does not read, or "".
-func BlockLayout(text string) string {
+// BlockLayout returns the first line of a YAML block list or a Markdown table with coordinates that Find does not read, or "".
+// shapes are those that Find has read. If they have coordinates, those may be the table's.
+func BlockLayout(text string, shapes []Shape) string {
 	if !strings.Contains(text, "\n") {
 		return ""
 	}
-	line, _, _ := strings.Cut(blockLayout.FindString(text), "\n")
+	for _, m := range numberList.FindAllStringSubmatch(text, -1) {
+		if role := parseName(m[1]).role; role.hasCoordinates() || role == endpointName {
+			return m[1] + ":"
+		}
+	}
+	if slices.ContainsFunc(shapes, Shape.IsCoordinate) {
+		return ""
+	}
+	line, _, _ := strings.Cut(boxTable.FindString(text), "\n")
 	return strings.TrimSpace(line)
 }

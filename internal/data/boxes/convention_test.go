@@ -3,14 +3,21 @@ package boxes
 import "testing"
 
 func TestBlockLayout(t *testing.T) {
-	for text, want := range map[string]string{
-		"| name | x1 | y1 | x2 | y2 |\n|---|---|---|---|---|\n| cat | 0 | 0 | 20 | 10 |": "| name | x1 | y1 | x2 | y2 |",
-		"| film | box office |\n|---|---|\n| Up | 735 |":                                 "",
-		"- bbox:\n  - 0\n  - 4\n":                                                        "bbox:",
-		"years:\n- 2019\n- 2020":                                                         "",
+	for _, c := range []struct{ text, want string }{
+		{"| name | x1 | y1 | x2 | y2 |\n|---|---|---|---|---|\n| cat | 0 | 0 | 20 | 10 |", "| name | x1 | y1 | x2 | y2 |"},
+		{"| name | bbox |\n|---|---|\n| cat | [0, 0, 20, 10] |", ""},
+		{"| film | box office |\n|---|---|\n| Up | 735 |", ""},
+		{"- bbox:\n  - 0\n  - 4\n", "bbox:"},
+		{"target_point:\n- 10\n- 20", "target_point:"},
+		{"clickPosition:\r\n  - 10.5 # x\r\n  - -2\r\n", "clickPosition:"},
+		{"polygon:\n- - 1\n  - 2\n- - 3\n  - 4", "polygon:"},
+		{"bbox: [1, 2, 3, 4]\nyears:\n- 2019\n- 2020\nto:\n- 10\n- 20", "to:"},
+		{"years:\n- 2019\n- 2020", ""},
+		{"box_ids:\n- 1\n- 2", ""},
+		{"Key points:\n- 1\n- 2 cats sleep", ""},
 	} {
-		if got := BlockLayout(text); got != want {
-			t.Errorf("%q: got %q, want %q", text, got, want)
+		if got := BlockLayout(c.text, Find(c.text)); got != c.want {
+			t.Errorf("%q: got %q, want %q", c.text, got, c.want)
 		}
 	}
 }
