@@ -34,7 +34,7 @@ func runPython(ts *testscript.TestScript, neg bool, args []string) {
 	script, err := filepath.Abs(filepath.Join("../../tools/golden", args[0]))
 	ts.Check(err)
 	path := os.Getenv("GOFSDP_PEFT") + ":" + filepath.Join(filepath.Dir(script), "../chat")
-	readsImages := slices.Contains([]string{"images.py", "tower.py", "qwen25vl.py", "parts.py", "videos.py"}, filepath.Base(script))
+	readsImages := slices.Contains([]string{"images.py", "kinds.py", "tower.py", "qwen25vl.py", "parts.py", "videos.py"}, filepath.Base(script))
 	if readsImages || strings.HasSuffix(args[len(args)-1], ".png") { // the others must work without Pillow and torchvision
 		path += ":" + os.Getenv("GOFSDP_PIXELS")
 	}

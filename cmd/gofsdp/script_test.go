@@ -119,7 +119,7 @@ func runScripts(t *testing.T, dir string) {
 			"model": completeModel, "hub": serveHub, "server": serveReply, "s3": s3Command,
 			"qwen35": writeQwen35, "experts": writeExperts, "vl": writeVL,
 			"images": writeImages, "same-layout": sameLayout, "python": runPython, "loss": wantLoss, "same-drift": sameDrift,
-			"same-memory": sameMemory,
+			"same-memory": sameMemory, "trained-inputs": writeTrainedInputs, "refused-images": wantRefusedImages,
 		},
 	})
 }

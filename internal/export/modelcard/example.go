@@ -48,6 +48,9 @@ func (c card) example() string {
 		intro = "This prints the greedy continuation of `INPUT`."
 	}
 	lines := append(c.loadingLines(), "", `text = "INPUT"`)
+	if c.ImageTokens > 0 {
+		lines = slices.Insert(lines, 0, "from PIL import Image, ImageOps")
+	}
 	prompt := "text"
 	if c.HasInstruction || c.Prompts != nil && c.Prompts.Instruction != "" {
 		lines, prompt = append(lines, promptPlaceholder), "prompt"
@@ -61,12 +64,19 @@ func (c card) example() string {
 		lines = append(lines, "inputs = inputs.to(model.device)")
 	}
 	options := "max_new_tokens=256, do_sample=False, repetition_penalty=1.0"
+	stops := "[tokenizer.eos_token_id]"
 	if len(c.StopTokens) > 0 && !slices.ContainsFunc(c.StopTokens, func(token string) bool { return !markerToken.MatchString(token) }) {
 		lines = append(lines, "stops = tokenizer.convert_tokens_to_ids("+pythonValue(c.StopTokens)+")")
-		options += ", eos_token_id=stops"
+		options, stops = options+", eos_token_id=stops", "stops"
 	}
-	lines = append(lines, "output = model.generate(**inputs, "+options+")",
-		`print(tokenizer.decode(output[0, inputs["input_ids"].shape[1]:], skip_special_tokens=True))`)
+	lines = append(lines, "output = model.generate(**inputs, "+options+")")
+	const reply = `output[0, inputs["input_ids"].shape[1]:]`
+	if c.HiddenTokens {
+		lines = append(lines, "reply = [token for token in "+reply+".tolist() if token not in "+stops+"]",
+			"print(tokenizer.decode(reply))  # its special tokens are part of the answer")
+	} else {
+		lines = append(lines, "print(tokenizer.decode("+reply+", skip_special_tokens=True))")
+	}
 	return usageHeading + "\n" + intro + " `MODEL` is this directory, or its name on the Hub.\n\n```python\n" +
 		withPrompts(strings.Join(lines, "\n"), c.Prompts) + "\n```\n"
 }
@@ -127,7 +137,9 @@ func (c card) loadingLines() []string {
 func (c card) chatLines(prompt string) (lines []string) {
 	preprocessor, options := "tokenizer", `add_generation_prompt=True, return_dict=True, return_tensors="pt"`
 	if c.ImageTokens > 0 {
-		lines = append(lines, `content = [{"type": "image", "path": "IMAGE"}, {"type": "text", "text": `+prompt+"}]")
+		lines = append(lines, `image = ImageOps.exif_transpose(Image.open("IMAGE")).convert("RGBA")`,
+			`image = Image.alpha_composite(Image.new("RGBA", image.size, "white"), image).convert("RGB")  # as in training`,
+			`content = [{"type": "image", "image": image}, {"type": "text", "text": `+prompt+"}]")
 		preprocessor, options, prompt = "processor", "tokenize=True, "+options, "content"
 	}
 	messages := `{"role": "user", "content": ` + prompt + "}"
