@@ -122,7 +122,8 @@ func meshOf(s config.Scaling) fsdp.Mesh {
 
 // forwardedName matches the launcher's variables that become defaults on a cluster's
 // nodes. Credentials such as HF_TOKEN are deliberately absent.
-var forwardedName = lazyregexp.New(`^((NCCL|FI|OFI_NCCL)_\w+|HF_HOME|HF_HUB_CACHE|HF_HUB_OFFLINE|XDG_CACHE_HOME|AWS_REGION|AWS_DEFAULT_REGION)=`)
+var forwardedName = lazyregexp.New(`^((NCCL|FI|OFI_NCCL)_\w+|HF_HOME|(HF|HUGGINGFACE)_HUB_CACHE|(HF_HUB|TRANSFORMERS)_OFFLINE|` +
+	`XDG_CACHE_HOME|AWS_REGION|AWS_DEFAULT_REGION)=`)
 
 func forwardedEnvironment() []string {
 	return slices.DeleteFunc(os.Environ(), func(v string) bool { return !forwardedName.MatchString(v) })

@@ -85,8 +85,15 @@ type inputSize struct {
 
 // CachesOnVolume reports whether the pods' Hub cache and data cache are on the volume claim.
 func CachesOnVolume(cfg *config.Config, o deploy.Options) (hubCache, dataCache bool) {
-	return onVolume(o, cmp.Or(PodVariable(o, "HF_HUB_CACHE"), PodVariable(o, "HF_HOME"), PodVariable(o, "XDG_CACHE_HOME"))),
-		onVolume(o, cmp.Or(cfg.Data.CacheDir, PodVariable(o, "XDG_CACHE_HOME")))
+	return onVolume(o, hubCacheSetting(o)), onVolume(o, cmp.Or(cfg.Data.CacheDir, PodVariable(o, "XDG_CACHE_HOME")))
+}
+
+// hubCacheSetting returns the path with which --env places the pods' Hub cache, or "".
+func hubCacheSetting(o deploy.Options) (path string) {
+	for _, name := range hfcache.CacheVariables {
+		path = cmp.Or(path, PodVariable(o, name))
+	}
+	return path
 }
 
 // PodVariable returns the value that --env gives a variable, or "".

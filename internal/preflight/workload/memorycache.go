@@ -42,9 +42,7 @@ func placeHubCache(cfg *config.Config, o deploy.Options, w *deploy.Workload, siz
 // mayCacheInMemory reports whether GPU workers download a known number of bytes into a cache
 // that the user has not placed. Another image may have its own, with the model in it.
 func mayCacheInMemory(cfg *config.Config, o deploy.Options, size inputSize) bool {
-	placed := slices.ContainsFunc([]string{"HF_HUB_CACHE", "HF_HOME", "XDG_CACHE_HOME"}, func(name string) bool {
-		return PodVariable(o, name) != ""
-	})
+	placed := hubCacheSetting(o) != ""
 	stockImage := o.Image == "" || strings.HasPrefix(strings.TrimPrefix(o.Image, "@"), "sha256:") ||
 		strings.Contains(o.Image, "/ray:train-ml-cuda")
 	return cfg.Scaling.Device != "cpu" && o.RayCluster == "" && stockImage && !placed &&

@@ -18,6 +18,7 @@ import (
 var (
 	hubName      = lazyregexp.New(`^[A-Za-z0-9][\w.-]*/[A-Za-z0-9][\w.-]*(@[A-Za-z0-9][\w./-]*)?$`)
 	commitPrefix = lazyregexp.New(`^[0-9a-f]{7,64}$`)
+	variable     = lazyregexp.New(`\$(\w+|\{\w+\})`)
 )
 
 // IsHubName reports whether name is OWNER/NAME[@REVISION] and not a local path.
@@ -50,25 +51,35 @@ func Locate(name string) (Repo, error) {
 	if strings.Contains(revision, "..") {
 		return Repo{}, fmt.Errorf("%s is not a valid revision", revision)
 	}
-	cache, origin := expandHome(os.Getenv("HF_HUB_CACHE")), "from HF_HUB_CACHE"
-	if cache == "" {
-		home, homeOrigin, err := Home()
-		if err != nil {
-			return Repo{}, err
-		}
-		cache, origin = filepath.Join(home, "hub"), homeOrigin
+	cache, origin, err := hubCache()
+	if err != nil {
+		return Repo{}, err
 	}
 	dir := filepath.Join(cache, "models--"+strings.ReplaceAll(id, "/", "--"))
 	return Repo{ID: id, Revision: revision, Dir: dir, Origin: origin}, nil
 }
 
+// CacheVariables are those that place the cache, in huggingface_hub's order of precedence.
+var CacheVariables = []string{"HF_HUB_CACHE", "HUGGINGFACE_HUB_CACHE", "HF_HOME", "XDG_CACHE_HOME"}
+
+// hubCache returns the directory of the cache and the setting that selected it.
+func hubCache() (dir, origin string, err error) {
+	for _, name := range CacheVariables[:2] { // Home reads the others
+		if dir := os.Getenv(name); dir != "" {
+			return ExpandPath(dir), "from " + name, nil
+		}
+	}
+	home, origin, err := Home()
+	return filepath.Join(home, "hub"), origin, err
+}
+
 // Home returns huggingface_hub's home directory and the setting that selected it.
 func Home() (dir, origin string, err error) {
 	if dir := os.Getenv("HF_HOME"); dir != "" {
-		return expandHome(dir), "from HF_HOME", nil
+		return ExpandPath(dir), "from HF_HOME", nil
 	}
 	if dir := os.Getenv("XDG_CACHE_HOME"); dir != "" {
-		return filepath.Join(expandHome(dir), "huggingface"), "from XDG_CACHE_HOME", nil
+		return filepath.Join(ExpandPath(dir), "huggingface"), "from XDG_CACHE_HOME", nil
 	}
 	home, err := os.UserHomeDir()
 	if err != nil {
@@ -77,13 +88,17 @@ func Home() (dir, origin string, err error) {
 	return filepath.Join(home, ".cache", "huggingface"), "the default; HF_HUB_CACHE or HF_HOME change it", nil
 }
 
-func expandHome(path string) string {
-	if rest, ok := strings.CutPrefix(path, "~/"); ok {
-		if home, err := os.UserHomeDir(); err == nil {
-			return filepath.Join(home, rest)
-		}
+// ExpandPath expands a leading ~ and the variables that are set, as huggingface_hub does in its settings.
+func ExpandPath(path string) string {
+	if home, err := os.UserHomeDir(); err == nil && strings.HasPrefix(path+"/", "~/") {
+		path = filepath.Join(home, path[1:])
 	}
-	return path
+	return variable.ReplaceAllStringFunc(path, func(reference string) string {
+		if value, isSet := os.LookupEnv(strings.Trim(reference, "${}")); isSet {
+			return value
+		}
+		return reference
+	})
 }
 
 // Snapshot returns the model directory of a commit.

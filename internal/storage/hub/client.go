@@ -37,15 +37,23 @@ var (
 	commitHash = lazyregexp.New(`^[0-9a-f]{40}$`)
 	nextPage   = lazyregexp.New(`<[^>?]*(\?[^>]*)>\s*;\s*rel="?next"?`)
 
-	errOffline = errors.New("HF_HUB_OFFLINE forbids downloads")
+	errOffline = errors.New("offline mode forbids downloads")
 	errNetwork = exit.WithCause(errors.New("the Hub is unreachable"), exit.CauseHubUnavailable) // marks errors worth a retry
 )
 
 // unavailable reports whether err means that the Hub gave no answer.
 func unavailable(err error) bool { return errors.Is(err, errOffline) || errors.Is(err, errNetwork) }
 
+// offlineVariable returns the variable that decides about offline mode, as in huggingface_hub.
+func offlineVariable() string {
+	if os.Getenv("HF_HUB_OFFLINE") == "" {
+		return "TRANSFORMERS_OFFLINE"
+	}
+	return "HF_HUB_OFFLINE"
+}
+
 func offline() bool {
-	return slices.Contains([]string{"1", "on", "yes", "true"}, strings.ToLower(os.Getenv("HF_HUB_OFFLINE")))
+	return slices.Contains([]string{"1", "on", "yes", "true"}, strings.ToLower(os.Getenv(offlineVariable())))
 }
 
 type cacheOnlyKey struct{}
@@ -108,10 +116,7 @@ func accessToken() string {
 	if token := strings.TrimSpace(cmp.Or(os.Getenv("HF_TOKEN"), os.Getenv("HUGGING_FACE_HUB_TOKEN"))); token != "" {
 		return token
 	}
-	path := os.ExpandEnv(os.Getenv("HF_TOKEN_PATH"))
-	if rest, ok := strings.CutPrefix(path, "~/"); ok {
-		path = filepath.Join(os.Getenv("HOME"), rest)
-	}
+	path := hfcache.ExpandPath(os.Getenv("HF_TOKEN_PATH"))
 	if home, _, err := hfcache.Home(); path == "" && err == nil {
 		path = filepath.Join(home, "token")
 	}

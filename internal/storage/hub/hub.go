@@ -1,7 +1,7 @@
 // Package hub downloads models and datasets from the Hugging Face Hub into the
 // standard cache, which it shares safely with other processes and with huggingface_hub.
 // It honors HF_HOME, HF_HUB_CACHE, HF_ENDPOINT, HF_TOKEN, HF_TOKEN_PATH,
-// HF_HUB_OFFLINE and HF_HUB_DOWNLOAD_TIMEOUT. It must not know model families.
+// HF_HUB_OFFLINE, HF_HUB_DOWNLOAD_TIMEOUT and their older names. It must not know model families.
 package hub
 
 import (
@@ -202,7 +202,7 @@ func downloadHint(repo hfcache.Repo, revision string) string {
 
 func fillHint(command string) string {
 	if offline() {
-		return fmt.Sprintf("unset HF_HUB_OFFLINE or fill the cache with %q", command)
+		return fmt.Sprintf("unset %s or fill the cache with %q", offlineVariable(), command)
 	}
 	return fmt.Sprintf("check HF_ENDPOINT and HTTPS_PROXY, or fill the cache with %q", command)
 }

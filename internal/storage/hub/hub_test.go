@@ -303,6 +303,9 @@ func TestOffline(t *testing.T) {
 	t.Setenv("HF_HUB_OFFLINE", "1")
 	f.wantError(f.fetch(), "weights are not in", "hf download demo/small", "train.weights: fresh")
 	f.wantError(Fetch(t.Context(), "demo/other", Options{}), "unset HF_HUB_OFFLINE")
+	t.Setenv("HF_HUB_OFFLINE", "")
+	t.Setenv("TRANSFORMERS_OFFLINE", "1")
+	f.wantError(Fetch(t.Context(), "demo/other", Options{}), "unset TRANSFORMERS_OFFLINE")
 	if got, err := Pin(t.Context(), demo, true, nil); got != f.commit || err != nil {
 		t.Errorf("Pin = %q, %v; want the cached commit", got, err)
 	}
