@@ -25,13 +25,6 @@ const Mark = "REDACTED"
 const minSecretLen = 8
 
 var (
-	secretName = lazyregexp.New(`(?i)(^|[_-])(token|secret|password|passwd|passphrase|(api|access|secret|private)[_-]?key)(_id)?$`)
-	// These may also hold an option, and lookup keys name an object or a record.
-	vagueName = lazyregexp.New(`(?i)(^|[_-])(credentials?|auth|headers|key)(_id)?$`)
-	lookupKey = lazyregexp.New(`(?i)(^|[_-])(s3|object|cache|data|dataset|model|run|partition|sort|primary|public)[_-]key$`)
-	// A switch or a file's path. A base64 key may start with a slash too.
-	harmless  = lazyregexp.New(`(?i)^(|[01]|true|false|yes|no|on|off|(/[\w.@-]+|~|\.\.?)/[\w./@-]+|[\w./-]+\.(json|ya?ml|pem|key|txt))$`)
-	base64Key = lazyregexp.New(`^([a-z0-9/]*[A-Z]){5}[A-Za-z0-9/]*$`)
 	option    = lazyregexp.New(`^([a-z_]+|.{0,7})$`)
 	signedURL = lazyregexp.New(`://[^/\s@]*:[^/\s@]+@|(?i:://\S*[?&][\w-]*(signature|sig|token|credential|key)=)`)
 	userInfo  = lazyregexp.New(`(\w://?)[^/\s"]+@`) // cleaning a path leaves one slash
@@ -51,7 +44,7 @@ var (
 
 // IsCredential reports whether a variable looks like a secret, by its name or its value.
 func IsCredential(name, value string) bool {
-	isOption := !secretName.MatchString(name) && option.MatchString(value) // such as TEXT_KEY=prompt; records still omit it
+	isOption := !isSecretName(name) && option.MatchString(value) // such as TEXT_KEY=prompt; records still omit it
 	return namesSecret(name, value) && !isOption || HasCredential(value) || proxyLogin(name, value) != ""
 }
 
@@ -70,11 +63,6 @@ func proxyLogin(name, value string) string {
 		return value[:i]
 	}
 	return ""
-}
-
-func namesSecret(name, value string) bool {
-	named := secretName.MatchString(name) || vagueName.MatchString(name) && !lookupKey.MatchString(name)
-	return named && (!harmless.MatchString(value) || base64Key.MatchString(value))
 }
 
 // Text returns s without credentials.

@@ -57,12 +57,15 @@ func TestIsCredential(t *testing.T) {
 		"ANY=hf_" + strings.Repeat("x", 34), "HTTPS_PROXY=http://me:pass@proxy", "URL=https://host/a?X-Amz-Signature=1",
 		"HTTPS_PROXY=me:pass@proxy:3128", "https_proxy=me:pass@proxy", "ALL_PROXY=socks5://me:p/ss@proxy", "HTTP_PROXY=t0ken@proxy:80",
 		"URL=https://t0ken@host", "REPO=git+https://t0ken@host/a.git", "DB=me:pass@db:5432/name",
+		"PGPASSWORD=x", "DB_PASS=x", "MYSQL_PWD=x", "HF_TOKEN_2=x", "SECRET_KEY=x", "VAULT_TOKEN_ID=x", "SESSION_COOKIE=id=0123456789",
+		"SLACK_WEBHOOK_URL=https://hooks.example/T0/B0", "API_KEY_PROD=3f9a0c1b7d2e4a68", "JUDGE_KEYS=3f9a0c1b7d2e4a68,other",
 	}
 	others := []string{
 		"HF_HUB_DISABLE_IMPLICIT_TOKEN=1", "USE_TOKEN=False", "HF_TOKEN=", "HF_TOKEN_PATH=/run/secrets/token",
 		"GOOGLE_APPLICATION_CREDENTIALS=/var/secrets/account", "GOOGLE_APPLICATION_CREDENTIALS=account.json", "SSH_PRIVATE_KEY=~/.ssh/id",
 		"S3_KEY=data/train", "TOKENIZERS_PARALLELISM=maybe", "HTTPS_PROXY=http://proxy:3128",
 		"HTTPS_PROXY=proxy:3128", "PAGE=https://host/@me", "OWNER=me@example.com", "DATA=hf://datasets/o/n@v1?config=en",
+		"MAX_TOKENS=4096", "SECRET_NAME=training-secrets-v2", "SECTION_HEADER=## Final answer", "MONKEY=a long name", "PWD=/work",
 	}
 	for i, assignment := range append(secrets, others...) {
 		name, value, _ := strings.Cut(assignment, "=")

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/initconfig"
+	"github.com/gofsdp/gofsdp/internal/initconfig/script"
 	"github.com/gofsdp/gofsdp/internal/testutil/testtier"
 )
 
@@ -340,7 +341,11 @@ func TestScriptRewardsWithNewSyntax(t *testing.T) {
 	if exec.Command("python3", "-c", "import annotationlib").Run() != nil {
 		t.Skip("needs Python 3.14 as python3")
 	}
-	output, err := exec.CommandContext(t.Context(), "python3", "-B", "testdata/new_syntax.py", t.TempDir()).CombinedOutput()
+	dir := t.TempDir()
+	if err := script.WritePackage(dir); err != nil {
+		t.Fatal(err)
+	}
+	output, err := exec.CommandContext(t.Context(), "python3", "-B", "testdata/new_syntax.py", dir).CombinedOutput()
 	if string(output) != "[6.0]\n" {
 		t.Errorf("got the error %v and the output %s, want the score 6", err, output)
 	}

@@ -18,11 +18,20 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 //go:embed gofsdp_script/*.py
 var sources embed.FS
+
+// WritePackage writes the Python package gofsdp_script into dir.
+func WritePackage(dir string) error {
+	if err := os.CopyFS(dir, sources); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(dir, "gofsdp_script", "secret_names.json"), redact.SecretNames, 0o600)
+}
 
 // Command is how a script is started.
 type Command struct {
@@ -167,7 +176,7 @@ func (c Command) Run(ctx context.Context, output io.Writer) (_ *Result, err erro
 	}()
 	start := filepath.Join(dir, "start.py")
 	bootstrap := inlineMetadata.FindString(string(source)) + "\nfrom gofsdp_script import start\n\nstart.main()\n"
-	if err := errors.Join(os.CopyFS(dir, sources), os.WriteFile(start, []byte(bootstrap), 0o600), os.Mkdir(r.Rows, 0o700)); err != nil {
+	if err := errors.Join(WritePackage(dir), os.WriteFile(start, []byte(bootstrap), 0o600), os.Mkdir(r.Rows, 0o700)); err != nil {
 		return nil, err
 	}
 	cmd := c.process(ctx, start)

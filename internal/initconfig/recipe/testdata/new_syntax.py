@@ -24,7 +24,7 @@ reward = Length(bonus=3)
 """
 
 Path(sys.argv[1], "original.py").write_text(REWARD.format(lazy="lazy " if sys.version_info >= (3, 15) else ""))
-sys.path[:0] = [sys.argv[1], str(Path(__file__).parents[2] / "script")]
+sys.path.insert(0, sys.argv[1])
 Writer = importlib.import_module("gofsdp_script.writer").Writer
 Secrets = importlib.import_module("gofsdp_script.credentials").Secrets
 

@@ -6,18 +6,21 @@ Go's package redact checks the finished file too, but it sees neither the script
 from __future__ import annotations
 
 import base64
+import json
 import os
 import re
 import urllib.parse
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 from .patching import after_import, wrap
 
-PASSWORD_NAME = re.compile(r"passw(or)?d|passphrase|_(pwd|pass)$", re.IGNORECASE)
-SECRET_NAME = re.compile(PASSWORD_NAME.pattern + r"|secret|(api|access|private)[_-]?key|token(_?\d+)?$", re.IGNORECASE)
+NAMES = json.loads(Path(__file__).with_name("secret_names.json").read_text())  # a copy of Go's redact.SecretNames
+PASSWORD_NAME = re.compile(NAMES["password"], re.IGNORECASE)
+SECRET_NAME = re.compile(f"{NAMES['password']}|{NAMES['secret']}", re.IGNORECASE)
 # These may also name an option, such as ANSWER_KEY=solution.
-VAGUE_NAME = re.compile(r"(token|key|credential|auth|authorization|header|cookie|webhook(_url)?)s?(_?\d+|_id)?$", re.IGNORECASE)
+VAGUE_NAME = re.compile(f"{NAMES['vague']}|{NAMES['common']}", re.IGNORECASE)
 OPTION = re.compile(r"[a-z_]+")
 WORDS = re.compile(r"[\W_]*((([A-Z]?[a-z]{1,14}|[A-Z]{1,14})\d{0,2}|\d{1,4}|[a-z]{0,5}\d{1,2}(k|b|st|nd|rd|th))(\W|_|$)+)*")
 # A switch, a model's token or a path. A base64 key may start with a slash too.
