@@ -21,7 +21,7 @@ const (
 	Excluded        // by Options.Exclude
 	Omitted         // by Options.Omit, or as the binary or a link cycle
 	Hidden          // and named by neither Options.Only nor Options.Include
-	Ignored         // by a .gitignore
+	Ignored         // by Git's rules or a .rayignore
 	DeadLink
 	Special // a pipe, socket or device
 )
@@ -35,7 +35,7 @@ type walker struct {
 	omit       []fs.FileInfo
 	needs      func(name string) bool // may be nil
 	followsGit bool
-	ignored    []ignoreRule // of the directories seen so far, outer ones first
+	ignored    ignoreRules
 }
 
 func (b *Bundle) addWorkingDir(o Options, exclusions []*exclusion) error {
@@ -55,6 +55,13 @@ func (b *Bundle) addWorkingDir(o Options, exclusions []*exclusion) error {
 	if o.Only == nil || slices.Contains(b.named, ".") {
 		whole := w
 		whole.followsGit = true
+		real, err := w.realPath(".")
+		if err != nil {
+			return err
+		}
+		if whole.ignored.git, err = repositoryRules(real); err != nil {
+			return err
+		}
 		if err := whole.addDir(".", []fs.FileInfo{root}); err != nil {
 			return err
 		}
@@ -106,11 +113,9 @@ func (w *walker) addDir(dir string, parents []fs.FileInfo) error {
 		return err
 	}
 	if w.followsGit {
-		rules, err := readGitignore(w.root, dir)
-		if err != nil {
+		if err := w.ignored.read(w.root, dir); err != nil {
 			return err
 		}
-		w.ignored = append(w.ignored, rules...)
 	}
 	for _, entry := range entries {
 		name := path.Join(dir, entry.Name())
@@ -137,11 +142,12 @@ func (w *walker) skip(name string, reason Status) {
 }
 
 func (w *walker) isIgnored(name string) bool {
-	if len(w.ignored) == 0 || !filepath.IsLocal(name) {
+	if len(w.ignored.git)+len(w.ignored.ray) == 0 || !filepath.IsLocal(name) {
 		return false
 	}
 	info := stat(w.root, name)
-	return isIgnored(w.ignored, name, info != nil && info.IsDir())
+	isDir := info != nil && info.IsDir()
+	return isIgnored(w.ignored.git, name, isDir) || isIgnored(w.ignored.ray, name, isDir)
 }
 
 // IsHidden reports whether an element of a clean, slash-separated path starts with a dot.
