@@ -10,6 +10,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/train"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 // imageDatasets are the datasets whose rows may have images.
@@ -53,7 +55,19 @@ func (in Input) localRows(ctx context.Context, cfg *config.Config, dir string) (
 	if hasLocalRoot && s.Images.Root != "" {
 		s.Images.Root = filepath.Join(dir, s.Images.Root)
 	}
+	if cfg.Train.Infers() && len(paths) > 0 { // the model's training may name the column of the images
+		name := modelPath(cfg, dir)
+		s = trained.Load(ctx, name, name).ReadingOf(ctx, s, cfg.Train.Inference == train.InferLoss)
+	}
 	return s, hasLocalRoot
+}
+
+// modelPath returns the config's model as a name that is valid in the current directory.
+func modelPath(cfg *config.Config, dir string) string {
+	if exists(dir, cfg.Model) {
+		return filepath.Join(dir, cfg.Model)
+	}
+	return cfg.Model
 }
 
 // ImageColumn returns data.images.column as it applies to a Dataset.
@@ -72,11 +86,7 @@ func CheckVision(cfg *config.Config, dir string) error {
 	if !cfg.Train.TrainsVision() || cfg.Train.Infers() {
 		return nil
 	}
-	name := cfg.Model
-	if exists(dir, name) {
-		name = filepath.Join(dir, name)
-	}
-	if src, err := new(cfg.Train).ResolveModel(name); err != nil && src.Config.Layers > 0 {
+	if src, err := new(cfg.Train).ResolveModel(modelPath(cfg, dir)); err != nil && src.Config.Layers > 0 {
 		return err
 	}
 	mayHaveImages := len(cfg.Data.TrainingPaths())
