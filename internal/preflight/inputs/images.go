@@ -51,13 +51,13 @@ func (in Input) localRows(ctx context.Context, cfg *config.Config, dir string) (
 		s = data.TaskRows{Path: paths, Prompt: task.Prompt, Answer: task.Answer}.Settings(ctx, cfg.Data)
 	}
 	s.Path = paths
+	if cfg.Train.Infers() && len(paths) > 0 { // the model's training may name the column and the root of the images
+		name := modelPath(cfg, dir)
+		s = trained.Load(ctx, name, name).ReadingOf(ctx, s, cfg.Train.Inference == train.InferLoss)
+	}
 	hasLocalRoot = !isOnNodes(s.Images.Root)
 	if hasLocalRoot && s.Images.Root != "" {
 		s.Images.Root = filepath.Join(dir, s.Images.Root)
-	}
-	if cfg.Train.Infers() && len(paths) > 0 { // the model's training may name the column of the images
-		name := modelPath(cfg, dir)
-		s = trained.Load(ctx, name, name).ReadingOf(ctx, s, cfg.Train.Inference == train.InferLoss)
 	}
 	return s, hasLocalRoot
 }
