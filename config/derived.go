@@ -85,6 +85,18 @@ func (c Config) Omitted(given map[string]Source) (omitted []string) {
 	return omitted
 }
 
+// GrowsSequences reports whether data.sequence_length is only a minimum, which the run raises up to
+// data.max_sequence_length for a row that it would otherwise refuse.
+func (c Config) GrowsSequences() bool {
+	switch d, t := c.Data, c.Train; {
+	case d.MaxSequenceLength <= d.SequenceLength || d.Random() || t.Infers():
+		return false
+	case t.Generates(): // train.grpo.max_prompt_length limits the prompts of tools
+		return !t.GRPO.HasTools() && d.LongRows != "drop"
+	}
+	return c.Data.LongRows == "error"
+}
+
 // Assume returns c with stand-ins for the omitted keys that conflict with no other key. It serves
 // checks and estimates that have not read the data.
 func (c Config) Assume(omitted []string) Config {

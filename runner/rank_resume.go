@@ -90,6 +90,7 @@ func (p *resumePoint) settingsToSave(cfg *config.Config) map[string]string {
 		settings[key] = redact.Text(values[key])
 	}
 	settings[derive.PadsLastBatchKey] = strconv.FormatBool(!derive.DropsLastBatch(p.Settings))
+	settings[derive.SeedOrdersKey] = strconv.FormatBool(!derive.KeepsDataOrder(p.Settings))
 	return settings
 }
 

@@ -44,7 +44,8 @@ func compareJobs(t *testing.T, byHand, byInit *tinyJob) {
 	for _, key := range config.DerivedKeys() {
 		// Only init runs the user's code, which tells it how long the prompts of episodes are, and so what they leave of a short context.
 		isEstimate := (key == "data.sequence_length" || key == "train.grpo.max_completion_length") && byHand.is("kind", "tools", "episode")
-		if got[key] != want[key] && !isEstimate {
+		isRoom := key == "data.max_sequence_length" && !byHand.supervised() // for a written length to grow into
+		if got[key] != want[key] && !isEstimate && !isRoom {
 			t.Errorf("%s is %s, and init chose %s", key, got[key], want[key])
 		}
 	}

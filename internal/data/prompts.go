@@ -36,6 +36,7 @@ type Prompts struct {
 	Longest int       // tokens of the longest prompt in either split
 
 	seed     uint64
+	variant  uint64      // see Data.Reorder
 	cacheKey [32]byte    // of the prompt file; zero if that is not in the cache
 	order    *epochOrder // nil unless Open made the prompts
 }
@@ -91,7 +92,16 @@ func (p *Prompts) orderOf(epoch int) []int32 {
 }
 
 func (p *Prompts) shuffle(epoch int) []int32 {
-	return splitmix.Shuffled(splitmix.Identity(len(p.Train)), p.seed, splitmix.Documents, uint64(epoch))
+	return splitmix.Shuffled(splitmix.Identity(len(p.Train)), splitmix.Vary(p.seed, p.variant), splitmix.Documents, uint64(epoch))
+}
+
+// Reorder gives the training examples or prompts another order, unless seed is 0. The split, the number of
+// steps and the fingerprint stay. It must precede any reading.
+func (d *Data) Reorder(seed uint64) {
+	d.Train.Reorder(seed)
+	if p := d.Prompts; p != nil {
+		p.variant, p.order = seed, &epochOrder{}
+	}
 }
 
 // describeSplit lets a process that opens an index check that it has split the rows in the same way.

@@ -134,6 +134,11 @@ func (t TaskRows) Settings(ctx context.Context, s Settings) Settings {
 	if len(s.Sources) == 0 { // rows that lack a column of the templates are an error
 		own.Template = s.Template
 	}
+	return t.withTemplates(own)
+}
+
+// withTemplates replaces the templates of one dataset by those that the task has.
+func (t TaskRows) withTemplates(own Settings) Settings {
 	own.TextAnswers = false
 	own.Template.Text = ""
 	if rowdecode.HasFixedText(t.Prompt) {

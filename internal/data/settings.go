@@ -73,7 +73,7 @@ type Settings struct {
 	SequenceLength int                `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
 
 	// MaxSequenceLength is resolved by runner.Train. This package does not read it.
-	MaxSequenceLength int `yaml:"max_sequence_length" default:"0" min:"0" help:"The longest sequence that train.examples_per_step may choose; beyond it, a step gets more sequences. With 0, it is the largest of 1,024, sequence_length and four times a shared prefix."`
+	MaxSequenceLength int `yaml:"max_sequence_length" default:"0" min:"0" help:"The longest sequence that train.examples_per_step may choose; beyond it, a step gets more sequences. With 0, it is the largest of 1,024, sequence_length and four times a shared prefix. With long_rows: error, and in GRPO, sequence_length also grows up to it to hold the longest row."`
 
 	ToolText string `yaml:"tool_text" default:"convert" enum:"convert,keep" help:"What to do with <tool_call> and <tool_response> blocks in a message's text: convert them to the chat template's format, or keep the text as it is, as other trainers do."`
 

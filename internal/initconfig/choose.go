@@ -48,6 +48,9 @@ func (vc valueChooser) finish(ctx context.Context, log func(string, ...any)) err
 		vc.tryRewards(ctx, vc.notingTrainers(log))
 	}
 	vc.fitCallSequences(ctx)
+	if vc.imported == nil { // a recipe's length is a limit
+		vc.AllowGrowth()
+	}
 	vc.pinRecipe()
 	vc.skipUnseenBadRows()
 	return nil

@@ -265,6 +265,9 @@ func (cf *columnFinder) writeColumns(ctx context.Context, r *defaults.Reader, se
 		}
 		cf.set(key, value, "%s", reason)
 	}
+	if t := cf.cfg.Train; m.References != "" && t.Task.Aliases && !t.Generates() && len(t.Task.Path) == 0 && set.source < 0 {
+		cf.set("train.task.answer", m.References, "a reply is scored against each item of this list")
+	}
 	r.Settings = local.Data
 	if err := cf.writeVideoColumn(r, set); err != nil {
 		return exit.User(err)

@@ -27,6 +27,9 @@ func (w Work) OpenData(ctx context.Context, cfg model.Config, tok *tokenizer.Tok
 	if err != nil {
 		return nil, err
 	}
+	if !w.Train.KeepsDataOrder {
+		d.Reorder(uint64(w.Train.Seed))
+	}
 	if err := w.Train.limitSteps(d.Train); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}

@@ -55,7 +55,7 @@ func (s Settings) Adaptation(name string) (alpha float64, unfreezes bool, _ erro
 	if err != nil {
 		return 0, false, err
 	}
-	return folder.Alpha(), folder.SavesModules(), nil
+	return folder.PlainAlpha(), folder.SavesModules(), nil
 }
 
 // spec describes new adapters for a model. It is nil for full fine-tuning.

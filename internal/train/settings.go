@@ -55,7 +55,7 @@ type Settings struct {
 	NewTokens []string `yaml:"new_tokens" resume:"fixed" default:"[]" help:"Tokens to add to the model's tokenizer. Their rows start from those of their former pieces, and are trained also with LoRA. They are not special, but servers drop some spellings from replies."`
 
 	Weights   string `yaml:"weights" resume:"free" default:"auto" enum:"auto,load,fresh" help:"Initial weights: the model's pretrained weights, or fresh (random, from the seed). auto is fresh only for a built-in shape, or for a directory without weights and data.tokenizer: train. load also accepts a run that undoes much of their training."`
-	Seed      int64  `yaml:"seed" resume:"fixed" default:"0" help:"Seed for weight initialization, stochastic rounding and text sampling."`
+	Seed      int64  `yaml:"seed" resume:"fixed" default:"0" help:"Seed for the order of the examples, weight initialization, stochastic rounding and text sampling. It does not move the held-out split."`
 	EvalFirst bool   `yaml:"eval_first" resume:"free" default:"false" help:"Also evaluate on all held-out data before step 1, so that the report can compare the final loss with the initial one. Always on with GRPO, SimPO, ORPO or data.sources."`
 	EvalEvery int    `yaml:"eval_every" resume:"free" default:"0" min:"0" help:"Steps between evaluations on the held-out (validation) data; 0 evaluates only at the end. The final evaluation always uses all held-out data."`
 	EvalPacks int    `yaml:"eval_packs" resume:"free" default:"32" min:"0" help:"Held-out sequences (with grpo, prompts) per intermediate evaluation; 0 uses all."`
@@ -77,6 +77,8 @@ type Settings struct {
 
 	// DropsLastBatch is no key. It is set for a run that resumes a checkpoint whose step count left out a last, partial batch.
 	DropsLastBatch bool `yaml:"-" json:"-"`
+	// KeepsDataOrder is no key. It is set for a run that resumes a checkpoint whose order did not depend on Seed.
+	KeepsDataOrder bool `yaml:"-" json:"-"`
 }
 
 // Sample says what text a run generates.

@@ -67,6 +67,10 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 	}
 	in.followWholeRows(&followed, recordOf(run.Data))
 	in.followEpisodes(&followed, run)
+	// The list of references whose first one was trained.
+	if in.Task != nil && task.UsesHeldOut() && task.Aliases && !r.Detected && in.inherits(rowField{Key: completionKey, Layout: true}) {
+		inherit(&followed, "train.task.answer", &in.Task.Answer, task.Answer)
+	}
 	if in.Task != nil && isTask {
 		inherit(&followed, "train.task.limit", &in.Task.Limit, task.Limit)
 	}

@@ -401,3 +401,11 @@ func TestWarningOfAdapterWithoutEffect(t *testing.T) {
 		}
 	}
 }
+
+func TestPlainAlphaIncludesRankStabilization(t *testing.T) {
+	for rsLoRA, want := range map[bool]float64{false: 6, true: 24} {
+		if got := (&Folder{config: &peftConfig{rank: 16, alpha: 6, rsLoRA: rsLoRA}}).PlainAlpha(); got != want {
+			t.Errorf("use_rslora = %v: got %v, want %v", rsLoRA, got, want)
+		}
+	}
+}

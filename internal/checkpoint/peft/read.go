@@ -106,6 +106,14 @@ func (f *Folder) Rank() int { return f.config.rank }
 // Alpha returns lora_alpha as it is written.
 func (f *Folder) Alpha() float64 { return f.config.alpha }
 
+// PlainAlpha returns the lora_alpha that gives the adapter's scale without use_rslora.
+func (f *Folder) PlainAlpha() float64 {
+	if f.config.rsLoRA {
+		return f.config.alpha * math.Sqrt(float64(f.config.rank))
+	}
+	return f.config.alpha
+}
+
 // Dropout returns lora_dropout, which applies only in training.
 func (f *Folder) Dropout() float64 { return f.config.dropout }
 

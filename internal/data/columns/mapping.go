@@ -17,6 +17,7 @@ import (
 type Mapping struct {
 	Prompt, Answer, Rejected string
 	Each, Image              string   // the values of data.template.each and data.images.column
+	References               string   // the template of the list of texts whose first is the answer
 	Notes                    []string // about decisions that the user should check
 	Err                      error    // why the columns give no templates
 	TrainsHistory            bool     // for Preview: it stands for a layout that trains the replies in the prompt too
@@ -114,7 +115,11 @@ func (t *Table) Map(n Names, use Use) Mapping {
 	for _, path := range n.Answers {
 		answers = append(answers, t.newParts(path)...)
 	}
-	all := slices.Concat(prompt, answers, rejected, verdict)
+	var references []*part
+	if list, isFirst := strings.CutSuffix(n.Answer(), ".0"); isFirst && t.column(list) != nil {
+		references = t.newParts(list)
+	}
+	all := slices.Concat(prompt, answers, rejected, verdict, references)
 	candidates := slices.DeleteFunc(slices.Clone(prompt), func(p *part) bool { return len(p.columns) == 1 && !p.columns[0].holdsOptions() })
 	oneHot, verdicts := len(answers) > 1, map[string]int{}
 	for line := range t.rows {
@@ -144,6 +149,9 @@ func (t *Table) Map(n Names, use Use) Mapping {
 		m.Rejected = m.answerTemplate(rejected[0], rejected[0].expression(false))
 	case answers != nil:
 		m.Answer = m.answerTemplate(answers[0], answers[0].expression(false))
+		if references != nil && references[0].columns[0].holdsOnlyTextLists() {
+			m.References = "{{ " + references[0].expression(false) + " | text }}"
+		}
 	case !use.Rewards && len(prompt) > 0 && t.CanBeChat(n.Prompt[len(n.Prompt)-1]):
 		m.Prompt, m.Answer = "", m.Prompt
 	}
@@ -292,8 +300,8 @@ func (m *mapper) answerTemplate(p *part, x string) string {
 	case p.hasOther, p.hasEmpty && c.path != p.top[0]: // a missing member would print None
 		x = m.withClassNames(x, p) + " | text"
 		if !m.Rewards && c.holdsOnlyTextLists() && !c.holdsTokens() {
-			m.Notes = append(m.Notes, fmt.Sprintf("column %.40q has lists, which are trained as JSON; if each item is a right answer, train the first with --answer-column %s, "+
-				"and score against all of them with train.task.aliases", c.path, text.ShellJoin(m.table.each.withStars(c.path)+".0")))
+			m.Notes = append(m.Notes, fmt.Sprintf("column %.40q has lists, which are trained as JSON; if each item is a right answer, "+
+				"train the first and score against all with --answer-column %s --set train.task.aliases=true", c.path, text.ShellJoin(m.table.each.withStars(c.path)+".0")))
 		}
 	default:
 		x = m.withClassNames(x, p)

@@ -64,6 +64,7 @@ type Dataset struct {
 	docs    []int32 // of file, ascending; a source with a repeat has copies
 	length  int
 	seed    uint64
+	order   uint64 // see Reorder
 	shuffle bool
 	tokens  int64
 	saved   int64 // of tokens, by prefix trees
@@ -258,10 +259,16 @@ func (d *Dataset) epoch(number int) *epoch {
 	return e
 }
 
-func (d *Dataset) shuffledDocs(epoch int) []int32 {
-	return splitmix.Shuffled(slices.Clone(d.docs), d.seed, splitmix.Documents, uint64(epoch))
+// Reorder gives the epochs other orders, unless seed is 0. The packs keep their number and their sizes.
+// It must precede any reading.
+func (d *Dataset) Reorder(seed uint64) { d.order, d.recent = seed, nil }
+
+func (d *Dataset) orderSeed() uint64 { return splitmix.Vary(d.seed, d.order) }
+
+func (d *Dataset) shuffledDocs(seed uint64, epoch int) []int32 {
+	return splitmix.Shuffled(slices.Clone(d.docs), seed, splitmix.Documents, uint64(epoch))
 }
 
 func (d *Dataset) shuffledPacks(epoch int) []int32 {
-	return splitmix.Shuffled(splitmix.Identity(d.packs), d.seed, splitmix.Packs, uint64(epoch))
+	return splitmix.Shuffled(splitmix.Identity(d.packs), d.orderSeed(), splitmix.Packs, uint64(epoch))
 }

@@ -99,7 +99,7 @@ func (d *Dataset) packExamples(o *Options) {
 // packSeparately gives d an examplePacker.
 func (d *Dataset) packSeparately(longest int) {
 	p := &examplePacker{Dataset: d, counts: make([]int, longest+1)}
-	lengths := d.shuffledDocs(planEpoch)
+	lengths := d.shuffledDocs(d.seed, planEpoch)
 	for i, doc := range lengths {
 		lengths[i] = int32(d.size(doc))
 		p.counts[lengths[i]]++
@@ -162,7 +162,7 @@ func (d *Dataset) Examples(epoch, pack int) int {
 }
 
 func (p *examplePacker) order(number int) *epoch {
-	docs, next := p.shuffledDocs(number), offsets(p.counts)
+	docs, next := p.shuffledDocs(p.orderSeed(), number), offsets(p.counts)
 	byLength := countingSort(docs, func(doc int32) int32 { return int32(p.size(doc)) })
 	for i, n := range p.slots {
 		docs[i] = byLength[next[n]]

@@ -13,7 +13,7 @@ func (d *Dataset) Exchanges() iter.Seq2[[]int32, []int32] {
 		if d.file.OnlyText() {
 			return
 		}
-		for _, doc := range d.shuffledDocs(0) {
+		for _, doc := range d.shuffledDocs(d.seed, 0) {
 			from, to := d.lastReply(doc)
 			if from == 0 || d.file.isLaterPiece(doc) || d.file.replayed(doc) != nil {
 				continue

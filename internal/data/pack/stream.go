@@ -16,7 +16,7 @@ const markEvery = 16
 func (p streamPacker) order(number int) *epoch {
 	e := &epoch{number: number, docs: p.docs, marks: make([]int64, 0, len(p.docs)/markEvery+1)}
 	if p.shuffle {
-		e.docs, e.packs = p.shuffledDocs(number), p.shuffledPacks(number)
+		e.docs, e.packs = p.shuffledDocs(p.orderSeed(), number), p.shuffledPacks(number)
 	}
 	var at int64
 	for docs := range slices.Chunk(e.docs, markEvery) {

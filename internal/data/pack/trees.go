@@ -83,7 +83,7 @@ func (d *Dataset) neededRows(doc int32) (from, to int64) {
 }
 
 func (p *treePacker) order(number int) *epoch {
-	docs, r := slices.Clone(p.plan.members), splitmix.New(p.seed, splitmix.Documents, uint64(number))
+	docs, r := slices.Clone(p.plan.members), splitmix.New(p.orderSeed(), splitmix.Documents, uint64(number))
 	for c, end := range p.plan.classes[1:] {
 		splitmix.Shuffle(&r, docs[p.plan.classes[c]:end])
 	}

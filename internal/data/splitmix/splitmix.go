@@ -87,3 +87,6 @@ func Identity(n int) []int32 {
 
 // Unit maps a seed, a use and a number to [0, 1) with 53 bits.
 func Unit(seed uint64, u Use, x uint64) float64 { return float64(key(seed, u, x)>>11) / (1 << 53) }
+
+// Vary returns another seed for each variant. Variant 0 is seed itself.
+func Vary(seed, variant uint64) uint64 { return seed ^ Mix(variant) ^ Mix(0) }

@@ -134,6 +134,9 @@ func (t *Task) readAnswer(x *example, f replyFormat) (err error) {
 		x.generated = x.Answer
 		x.leavesTagOpen = leftOpen && !t.onlyPrompts
 	}
+	if items := t.aliasesOf(*x); items != nil { // a reply has one of them
+		x.generated = slices.MaxFunc(items, func(a, b string) int { return len(a) - len(b) })
+	}
 	if score.IsLetter(x.Answer) {
 		x.options = columns.Options(x.UserText, x.Row)
 	}

@@ -40,12 +40,20 @@ func (s Settings) Read(
 	rows.Path, rows.BadRows = s.Path, "error" // a skipped row would change the score unnoticed
 	rows.Template.Prompt = cmp.Or(s.Prompt, rows.Template.Prompt)
 	rows.Template.Completion = cmp.Or(s.Answer, rows.Template.Completion)
-	// Preference pairs and the rows of GRPO have their answers elsewhere.
-	answered := (rows.Template.Chosen != "" || rows.CompletionLength > 0) && s.Answer == ""
-	if !answered && rows.Template.Prompt != "" && rows.Template.Completion == "" {
-		return nil, errors.New("set both train.task.prompt and train.task.answer, or neither")
+	if err := s.checkTemplates(rows); err != nil {
+		return nil, err
 	}
 	return s.newTask(reader.Read(ctx, rows, tok), rows, tok, stops, trained)
+}
+
+// checkTemplates rejects a template of the prompt if nothing gives the answer.
+func (s Settings) checkTemplates(rows data.Settings) error {
+	// Preference pairs and the rows of GRPO have their answers elsewhere.
+	answered := rows.Template.Chosen != "" || rows.CompletionLength > 0 || s.Answer+rows.Template.Completion != ""
+	if !answered && s.Prompt+rows.Template.Prompt != "" {
+		return errors.New("set both train.task.prompt and train.task.answer, or neither")
+	}
+	return nil
 }
 
 // ErrNoHeldOutRows is the error of LoadHeldOut for data without a held-out row to score.
@@ -57,9 +65,15 @@ func (s Settings) LoadHeldOut(ctx context.Context, rows data.Settings, d *data.D
 	if s.Automatic() {
 		s.Limit = samplelimit.MaxTaskRows
 	}
+	for _, own := range rows.Datasets() {
+		if err := s.checkTemplates(own); err != nil && s.Prompt != "" {
+			return nil, err
+		}
+	}
 	reader := s.Reader(thinking, nil)
 	reader.Conversations = s.ForServer
-	t, err := s.newTask(reader.HeldOut(ctx, rows, d), rows, d.Tokenizer, d.StopTokens(), TrainedAnswers(d))
+	questions := reader.HeldOutAs(ctx, data.TaskRows{Prompt: s.Prompt, Answer: s.Answer}, rows, d)
+	t, err := s.newTask(questions, rows, d.Tokenizer, d.StopTokens(), TrainedAnswers(d))
 	if errors.Is(err, ErrNoRows) {
 		err = ErrNoHeldOutRows
 	} else if err == nil && s.Automatic() {

@@ -13,8 +13,8 @@ const AutoMarker = "auto"
 // Settings configure the measurement of accuracy on prompts with known answers.
 type Settings struct {
 	Path        []string `yaml:"path" input:"task" default:"[]" help:"Files of prompts and answers; empty disables task evaluation, unless held_out is set. Rows with a choices column are scored by likelihood, others by exact match."`
-	Prompt      string   `yaml:"prompt" default:"" help:"Jinja template of the prompt; empty uses data.template.prompt."`
-	Answer      string   `yaml:"answer" default:"" help:"Jinja template of the answer; empty uses data.template.completion."`
+	Prompt      string   `yaml:"prompt" default:"" help:"Jinja template of the prompt, also of held-out rows; empty uses data.template.prompt."`
+	Answer      string   `yaml:"answer" default:"" help:"Jinja template of the answer, also of held-out rows; empty uses data.template.completion."`
 	Limit       int      `yaml:"limit" default:"0" min:"0" help:"Evaluate a fixed random sample of this many rows; 0 evaluates all."`
 	Batch       int      `yaml:"batch" default:"16" min:"1" max:"1024" help:"Answers that each rank generates at once. Each needs a KV cache of data.sequence_length tokens."`
 	Before      bool     `yaml:"before" default:"true" help:"Also evaluate before training, and report the paired difference."`

@@ -30,7 +30,8 @@ func (c *Chooser) measureExamples(ctx context.Context, d *data.Data) (err error)
 	c.chooseRowKeys(d)
 	r.Settings.WholeRows = c.chooseWholeRows(s, d, maxPositions)
 	if c.fixed[stepsize.LengthKey] {
-		s.length, s.minLength = c.cfg.Data.SequenceLength, c.cfg.Data.SequenceLength
+		s.length = c.growForExamples(ctx, d)
+		s.minLength = s.length
 	} else if s.supervised() {
 		s.length = max(s.length, min(c.taskLength(ctx, r.Settings, d), maxPositions))
 	}
@@ -66,6 +67,16 @@ func (c *Chooser) measureExamples(ctx context.Context, d *data.Data) (err error)
 	}
 	c.chooseEvaluation()
 	return nil
+}
+
+// growForExamples is growLength for the examples of d and the rows of the task.
+func (c *Chooser) growForExamples(ctx context.Context, d *data.Data) int {
+	s := &c.survey
+	if !s.examples || !c.cfg.GrowsSequences() {
+		return c.cfg.Data.SequenceLength
+	}
+	task := c.taskLength(ctx, c.Reader.Settings, d) - stepsize.LengthUnit // without the room for longer replies
+	return c.growLength(max(s.needed, task), max(min(s.length, s.minLength), task))
 }
 
 // cutsOutliers reports whether the user has said what becomes of examples that exceed a sequence.

@@ -101,7 +101,11 @@ func PromptLengths(d *data.Data, added int) (lengths []int64) {
 // Tools make a prompt longer by up to added tokens.
 func (c *Chooser) ChooseLengths(d *data.Data, added int) {
 	m, prompts, lengths, scale := c.Model, AllPrompts(d), PromptLengths(d, added), c.survey.scale
-	limit, g := c.lengthLimit(m), &c.cfg.Train.GRPO
+	g := &c.cfg.Train.GRPO
+	if c.fixed[stepsize.LengthKey] && c.fixed["train.grpo.max_completion_length"] {
+		c.growLength(d.Prompts.Longest+g.MaxCompletionLength, roundUp(d.Prompts.Longest+GroupLength(g), lengthUnit))
+	}
+	limit := c.lengthLimit(m)
 	prompt := withMargin(surveyOf(lengths, true, c.cfg.Data.LongRows == "drop", limit).needed, scale)
 	if !c.fixed[stepsize.LengthKey] && !scale.Sampled() {
 		c.noteOutliers(lengths)

@@ -19,7 +19,7 @@ type Run struct {
 	Config  config.Config
 	Local   config.Config   // Config with the model and all paths on this machine
 	Fixed   map[string]bool // the keys that have a value
-	Omitted []string        // from config.Config.Omitted; not empty
+	Omitted []string        // from config.Config.Omitted
 }
 
 // Choice is the result for a Run. An omitted key for which no rule applies keeps its default, and has no entry.
@@ -37,7 +37,7 @@ func Choose(ctx context.Context, r Run) (Choice, error) {
 	cfg = r.Config
 	cfg.Data, cfg.Train.Task.Path = r.Local.Data, r.Local.Train.Task.Path
 	c := New(&cfg, b, r.Fixed, map[string]string{})
-	c.omitted = r.Omitted
+	c.omitted = append([]string{}, r.Omitted...) // nil would mean init
 	defer c.Close()
 	var err error
 	if c.Model, err = OpenModel(r.Config.Model, r.Local.Model, cfg.Train); err != nil {

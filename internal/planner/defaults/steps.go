@@ -135,6 +135,9 @@ func (c *Chooser) chooseMaxLength(ctx context.Context, s survey) error {
 	if c.fixed[stepsize.LengthKey] {
 		c.set(stepsize.MaxLengthKey, s.length, "keeps the given sequence_length on any ranks")
 	} else if length, err := c.examples.MaxLength(ctx, c.Model.Config.MaxPositions); err == nil {
+		if c.cfg.Data.LongRows == "error" {
+			length = max(length, min(s.length+promptRoom, c.Model.Config.MaxPositions))
+		}
 		c.set(stepsize.MaxLengthKey, length, "sequences grow up to this length to hold a step's examples")
 	} else {
 		return err

@@ -12,6 +12,9 @@ import (
 // files on this machine. The run reports their errors.
 func (c *Chooser) taskLength(ctx context.Context, s data.Settings, d *data.Data) (length int) {
 	task := c.cfg.Train.Task
+	if task.UsesHeldOut() && task.Prompt+task.Answer != "" { // any row may be held out, and be longer with these templates
+		task.Path = s.TrainingPaths()
+	}
 	if len(task.Path) == 0 {
 		return 0
 	}

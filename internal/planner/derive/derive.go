@@ -26,6 +26,7 @@ type Open struct {
 	Inherits []string                 // taken from the training of the model, if that had them
 	Defaults []string                 // left to package defaults
 	Omitted  stepsize.Keys            // derived from train.examples_per_step
+	Grows    bool                     // see config.Config.GrowsSequences; package defaults does that too
 	Free     predict.Setting          // chosen by the search for a plan
 	Unset    predict.Setting          // what Free would be under strategy: auto
 }
@@ -38,7 +39,7 @@ func FindOpen(cfg config.Config, sources map[string]config.Source) Open {
 }
 
 func findOpen(cfg config.Config, given map[string]config.Source, complete bool) Open {
-	o := Open{Given: given, Complete: complete, Omitted: stepsize.Omitted(cfg, given)}
+	o := Open{Given: given, Complete: complete, Omitted: stepsize.Omitted(cfg, given), Grows: cfg.GrowsSequences()}
 	o.Free, o.Unset = autoplan.Free(cfg, given), autoplan.Unset(cfg, given)
 	o.Defaults = slices.DeleteFunc(cfg.Omitted(given), func(key string) bool {
 		return complete && (key != "train.lr" || cfg.Train.Supervised()) || key != stepsize.LengthKey && o.Omitted.Has(key)
@@ -50,7 +51,7 @@ func findOpen(cfg config.Config, given map[string]config.Source, complete bool) 
 }
 
 // HasChoices reports whether Choose has any key to choose.
-func (o Open) HasChoices() bool { return len(o.Inherits)+len(o.Defaults) > 0 }
+func (o Open) HasChoices() bool { return len(o.Inherits)+len(o.Defaults) > 0 || o.Grows }
 
 // WithKept returns the configuration and its open settings after the result of Keep.
 func (o Open) WithKept(cfg config.Config, kept map[string]string) (config.Config, Open) {
@@ -81,7 +82,7 @@ func (o Open) Choose(ctx context.Context, cfg, local config.Config, log func(str
 }
 
 func (o Open) chooseDefaults(ctx context.Context, cfg, local config.Config, inherited map[string]string) (defaults.Choice, error) {
-	if len(o.Defaults) == 0 {
+	if len(o.Defaults) == 0 && !o.Grows {
 		return defaults.Choice{Values: map[string]string{}, Reasons: map[string]string{}}, nil
 	}
 	fixed := map[string]bool{}
@@ -100,7 +101,7 @@ func (o Open) chooseDefaults(ctx context.Context, cfg, local config.Config, inhe
 func (o Open) WithDefaults(cfg config.Config, c defaults.Choice) (config.Config, Open) {
 	cfg = cfg.With(c.Values)
 	o.Given, o.Inherits, o.Defaults = o.givenWith(c.Values, "the run"), nil, nil
-	o.Omitted = stepsize.Omitted(cfg, o.Given)
+	o.Omitted, o.Grows = stepsize.Omitted(cfg, o.Given), false
 	return cfg, o
 }
 

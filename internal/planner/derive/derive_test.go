@@ -22,7 +22,8 @@ scaling: {num_workers: 4, sharding: {strategy: auto, reduce_dtype: auto, prefetc
 var (
 	chosen = stepsize.Values{"train.batch": "4", "data.sequence_length": "640", "train.lr": "2e-05", "train.eval_every": "7", "train.patience": "0"}
 	saved  = map[string]string{
-		PadsLastBatchKey: "true", "train.examples_per_step": "6", "train.precision": "f32", "scaling.sharding.reduce_dtype": "f32",
+		PadsLastBatchKey: "true", SeedOrdersKey: "true",
+		"train.examples_per_step": "6", "train.precision": "f32", "scaling.sharding.reduce_dtype": "f32",
 		"train.batch": "12", "data.sequence_length": "528", "train.lr": "0.001", "train.eval_every": "5", "train.patience": "2",
 	}
 )
@@ -162,5 +163,24 @@ func TestSavedValuesCannotAddKeys(t *testing.T) {
 	file.Set(Values{Precision: "f32" + extra, Steps: stepsize.Values{"train.lr": "0.1" + extra}})
 	if yaml := string(file.Marshal()); strings.Contains(yaml, extra) {
 		t.Errorf("the text adds a key:\n%s", yaml)
+	}
+}
+
+func TestStoredRunsKeepTheirDataOrder(t *testing.T) {
+	for name, c := range map[string]struct {
+		saved map[string]string
+		keeps bool
+	}{
+		"a new run":           {nil, false},
+		"an older checkpoint": {map[string]string{"train.seed": "7"}, true},
+		"a newer checkpoint":  {map[string]string{"train.seed": "7", SeedOrdersKey: "true"}, false},
+	} {
+		var cfg config.Config
+		config.Bind(&cfg)
+		cfg.Data.Path = []string{"random"}
+		local, derived, err := NewRequest(cfg, nil, c.saved).Preview(t.Context(), cfg)
+		if err != nil || local.Train.KeepsDataOrder != c.keeps || derived.Config.Train.KeepsDataOrder != c.keeps {
+			t.Errorf("%s: got %v, %v", name, local.Train.KeepsDataOrder, err)
+		}
 	}
 }

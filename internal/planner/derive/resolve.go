@@ -111,6 +111,7 @@ func (r Result) Apply(local config.Config) config.Config {
 	local = local.Assume(r.Open.Defaults)
 	r.Values.Set(&local)
 	local.Train.DropsLastBatch = r.Config.Train.DropsLastBatch
+	local.Train.KeepsDataOrder = r.Config.Train.KeepsDataOrder
 	return local
 }
 
@@ -150,6 +151,7 @@ func (r Request) resolveTypes(out *Result) error {
 	}
 	out.Config = autoplan.Resolve(out.Written, r.GPU, kept)
 	out.Config.Train.DropsLastBatch = DropsLastBatch(r.Saved)
+	out.Config.Train.KeepsDataOrder = KeepsDataOrder(r.Saved)
 	if precision := out.Config.Train.Precision; precision != r.Config.Train.Precision {
 		out.Values.Precision = precision
 	}

@@ -17,10 +17,14 @@ import (
 // the run's steps leave out a last, partial batch.
 const PadsLastBatchKey = "pads_last_batch"
 
+// SeedOrdersKey is no key either. It is false if the order of the run's examples does not depend on train.seed.
+const SeedOrdersKey = "seed_orders_examples"
+
 // lacking has the value that each key had in the runs whose checkpoints do not save it. Never change
 // an entry, whatever happens to the key's default.
 var lacking = map[string]string{
 	PadsLastBatchKey: "false",
+	SeedOrdersKey:    "false",
 
 	// Derived keys that may change on a resume.
 	"train.baseline":            "show",
@@ -127,8 +131,14 @@ func DropsLastBatch(saved map[string]string) bool {
 	return saved != nil && Stored(saved)[PadsLastBatchKey] == "false"
 }
 
+// KeepsDataOrder is DropsLastBatch for train.Settings.KeepsDataOrder.
+func KeepsDataOrder(saved map[string]string) bool {
+	return saved != nil && Stored(saved)[SeedOrdersKey] == "false"
+}
+
 // Keep returns the values that the keys which cfg leaves out take from a checkpoint's settings. It
-// excludes those of run.checkpoint.allow_changes, the names of files, new tokens, and the keys that Resolve keeps.
+// includes a sequence length that has grown, and excludes those of run.checkpoint.allow_changes,
+// the names of files, new tokens, and the keys that Resolve keeps.
 func (o Open) Keep(cfg config.Config, saved map[string]string) map[string]string {
 	if saved == nil {
 		return nil
@@ -148,6 +158,11 @@ func (o Open) Keep(cfg config.Config, saved map[string]string) map[string]string
 		default:
 			kept[key] = SetSyntax(key, value)
 		}
+	}
+	const length = stepsize.LengthKey
+	if n, _ := strconv.Atoi(saved[length]); o.Grows && !o.Omitted.Has(length) && !MayChange(&cfg, length) &&
+		cfg.Data.SequenceLength < n && n <= cfg.Data.MaxSequenceLength {
+		kept[length] = saved[length]
 	}
 	if resumed := cfg.With(kept); resumed.Train.ExamplesPerStep > 0 {
 		maps.DeleteFunc(kept, func(key, _ string) bool { return key != stepsize.LengthKey && stepsize.Derives(key) })

@@ -131,7 +131,7 @@ func EmptySequencesWarning(cfg config.Config) string {
 // MaxLengthWarning returns a warning if MaxLengthKey seems to be mistaken for the length of rows, or "".
 func MaxLengthWarning(cfg config.Config) string {
 	switch d := cfg.Data; {
-	case d.MaxSequenceLength == 0:
+	case d.MaxSequenceLength == 0 || cfg.GrowsSequences() || d.MaxSequenceLength == d.SequenceLength:
 	case cfg.Train.ExamplesPerStep == 0:
 		return fmt.Sprintf("%s has no effect without %s; remove it, and set the length with %s, which is %d", MaxLengthKey, Key, LengthKey, d.SequenceLength)
 	case d.MaxSequenceLength < d.SequenceLength:
