@@ -180,7 +180,8 @@ func (o *Options) check() error {
 		if o.Seqs < 1 || o.SeqLen < 1 {
 			bad("a micro-batch of %d sequences of %d tokens is empty", o.Seqs, o.SeqLen)
 		}
-		if o.SeqLen > o.Model.MaxPositions {
+		// The two answers of a preference pair are branches of a tree, and share their positions.
+		if o.SeqLen > 2*o.Model.MaxPositions || o.SeqLen > o.Model.MaxPositions && !o.SharePrefixes {
 			bad("sequences of %d tokens are longer than the model's %d positions (max_position_embeddings)", o.SeqLen, o.Model.MaxPositions)
 		}
 	}

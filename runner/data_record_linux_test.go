@@ -33,7 +33,7 @@ func TestRecordCountsWrongAndIncompleteRows(t *testing.T) {
 func TestReportAndCardCountOmittedRows(t *testing.T) {
 	cfg := chatConfig(t)
 	cfg.Data.Holdout = 0
-	cfg.Data.BadRows = "skip"
+	cfg.Data.BadRows, cfg.Data.MinKept = "skip", 0.4
 	const row = `{"messages": [{"role": "user", "content": %q}, {"role": "assistant", "content": %q}]}` + "\n"
 	long := strings.Repeat("long ", cfg.Data.SequenceLength)
 	const unanswered = `{"messages": [{"role": "user", "content": "T"}]}` + "\n"

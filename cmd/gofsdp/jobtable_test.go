@@ -214,7 +214,7 @@ var undrawnKeys = map[string]string{
 	"the row prompts sets it":          "data.template.prompt data.template.completion data.template.chosen data.template.rejected",
 	"it selects or parses files, whose rows then reach every consumer through the same reader": `data.sources data.format data.sheet
 		data.rows data.template.each
-		data.empty_answers data.include data.max_bytes data.replay_prompts data.images.column data.images.root
+		data.empty_answers data.include data.max_bytes data.limit data.min_kept data.replay_prompts data.images.column data.images.root
 		data.images.link_target data.images.strip_prefix data.videos.column data.tool_text`,
 	"it needs video files, and so PyAV; the consumers of those are compared with that": "data.videos.max_frames data.videos.files " +
 		"data.videos.decode_gigapixels",

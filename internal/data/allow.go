@@ -51,7 +51,7 @@ type reporter struct {
 	about    keyPrefix               // the source that the findings concern
 }
 
-// enforce applies the checks other than those allowed. Only the data of a training run and the rows of a task are checked.
+// enforce applies the checks other than those allowed. Only the data of a training run or an evaluation is checked.
 func (r *reporter) enforce(allows func(check string) bool) {
 	r.refusals, r.allows = new([]error), allows
 }

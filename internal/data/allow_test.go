@@ -24,16 +24,6 @@ func TestWrongDataIsRefusedUnlessAllowed(t *testing.T) {
 			func(s *Settings) { s.Validation = []string{"v.jsonl"} },
 		},
 		{
-			"blank prompts", AllowBadPrompts, "without the 3 of 4 rows whose prompt is blank",
-			map[string]string{"d/a.jsonl": numbered(pair, 1) + numbered(`{"prompt": "", "completion": "A%d"}`, 3)},
-			nil,
-		},
-		{
-			"blank answers", AllowMissingAnswers, "the answer is missing in 3 of 5 rows, such as d/a.jsonl:3",
-			map[string]string{"d/a.jsonl": numbered(pair, 2) + numbered(`{"prompt": "R%d", "completion": ""}`, 3)},
-			func(s *Settings) { s.EmptyAnswers = skipEmptyAnswers },
-		},
-		{
 			"fractional weights", AllowUnusedData, "values other than 0 and 1",
 			map[string]string{"d/a.jsonl": `{"messages": [{"role": "user", "content": "Q"}, {"role": "assistant", "content": "A", "weight": 0.1}]}`},
 			nil,
@@ -42,11 +32,6 @@ func TestWrongDataIsRefusedUnlessAllowed(t *testing.T) {
 			"pairs without prompts", AllowBadPrompts, "no prompt in 2 of 2 rows",
 			map[string]string{"d/a.jsonl": numbered(`{"prompt": "", "chosen": "A%d", "rejected": "B"}`, 2)},
 			func(s *Settings) { s.Rows = rowdecode.PreferenceRows },
-		},
-		{
-			"notes beside rows", AllowUnusedData, "d/notes.txt would be read, but not the larger ones",
-			map[string]string{"d/notes.txt": "To do.", "d/a.jsonl": numbered(pair, 9)},
-			nil,
 		},
 		{"LFS pointer", "", "a Git LFS pointer", map[string]string{"d/book.txt": lfs}, nil},
 		{

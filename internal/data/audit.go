@@ -61,9 +61,10 @@ func (a *pieceAudit) finish(r *scanResult) {
 
 // countAudit counts the documents and their bytes, and accounts for the rows that gave none.
 type countAudit struct {
-	corpus *corpus
-	stats  Stats
-	chats  bool
+	corpus     *corpus
+	stats      Stats
+	chats      bool
+	emptyTexts int
 }
 
 func (a *countAudit) add(d placed) {
@@ -72,6 +73,9 @@ func (a *countAudit) add(d placed) {
 	s.TextBytes += d.bytes
 	if d.held {
 		s.HeldOutBytes += d.bytes
+	}
+	if !d.isExample() && d.bytes == 0 && !d.excluded {
+		a.emptyTexts++
 	}
 	if d.Tokens != nil {
 		s.TokenRows++
@@ -85,6 +89,7 @@ func (a *countAudit) add(d placed) {
 func (a *countAudit) finish(r *scanResult) {
 	read := sumCounts(a.corpus.files)
 	r.Stats, r.Chats, r.Account = a.stats, a.chats, read.account
+	r.EmptyTexts = a.emptyTexts
 	r.Stats.TrainBytes = r.Stats.TextBytes - r.Stats.HeldOutBytes
 	r.Stats.Skipped, r.Stats.EmptyAnswers = skippedIn(a.corpus.files).count, read.emptyAnswers()
 	r.Stats.countImages(a.corpus.images)

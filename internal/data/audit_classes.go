@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/bitset"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
@@ -18,29 +19,56 @@ const (
 	minRowsPerClass = 5
 )
 
-// classAudit counts the rows of each short answer, to find the classes that data.holdout takes out of training.
+// classAudit counts the rows of each short answer, to find the classes that are held out or left out.
 type classAudit struct {
+	corpus  *corpus
 	classes map[string]*classRows
-	rows    int
+	found   rowClasses
 }
 
-type classRows struct{ all, heldOut int }
+type classRows struct {
+	number       int // in rowClasses.Names
+	all, heldOut int // without the excluded rows
+}
 
-func (a *classAudit) add(d placed) {
-	if d.excluded || d.Kind == rowdecode.PlainText || d.Rejected != nil || d.file.validation || len(a.classes) > maxClasses {
-		return
+// rowClasses are the classes of a dataset's answers. It is zero if they are no classes.
+type rowClasses struct {
+	Names []string
+	Rows  []int    // by class, with the rows that are left out for a reason that the user has not chosen
+	Of    []uint16 // by document: 1 + its class, or 0
+}
+
+// classOf returns the answer of d if that may be a class, or else "".
+func classOf(d *document) string {
+	if d.Kind == rowdecode.PlainText || d.Rejected != nil || d.file.validation || len(d.Answer()) > maxClassBytes {
+		return ""
 	}
-	answer := d.Answer()
-	if answer == "" || len(answer) > maxClassBytes {
-		return
-	}
+	return d.Answer()
+}
+
+func (a *classAudit) count(answer string, rows int) *classRows {
 	class := a.classes[answer]
 	if class == nil {
-		class = &classRows{}
-		a.classes[strings.Clone(answer)] = class
+		answer = strings.Clone(answer)
+		class = &classRows{number: len(a.classes)}
+		a.classes[answer] = class
+		a.found.Names = append(a.found.Names, answer)
+		a.found.Rows = append(a.found.Rows, 0)
 	}
-	a.rows++
-	class.all++
+	a.found.Rows[class.number] += rows
+	return class
+}
+
+func (a *classAudit) add(d placed) {
+	answer := classOf(d.document)
+	if answer == "" || len(a.classes) > maxClasses || d.excluded && !d.flaws.badPrompt && !d.flaws.unfinished {
+		return
+	}
+	class := a.count(answer, 1)
+	a.found.Of = append(append(a.found.Of, make([]uint16, d.index-len(a.found.Of))...), uint16(class.number+1))
+	if !d.excluded {
+		class.all++
+	}
 	if d.held {
 		class.heldOut++
 	}
@@ -48,27 +76,55 @@ func (a *classAudit) add(d placed) {
 
 // finish names the classes of which at least nine tenths are held out.
 func (a *classAudit) finish(r *scanResult) {
-	if n := len(a.classes); n < 2 || n > maxClasses || a.rows < minRowsPerClass*n {
+	leftOut := sumCounts(a.corpus.files).leftOutClasses
+	for _, name := range slices.Sorted(maps.Keys(leftOut)) {
+		a.count(name, leftOut[name])
+	}
+	rows := 0
+	for _, n := range a.found.Rows {
+		rows += n
+	}
+	if n := len(a.classes); n < 2 || n > maxClasses || rows < minRowsPerClass*n {
 		return
 	}
+	r.Classes = a.found
 	for _, name := range slices.Sorted(maps.Keys(a.classes)) {
 		class := a.classes[name]
 		// A rare number is the result of a calculation rather than a class.
 		_, notNumber := strconv.ParseFloat(name, 64)
 		isResult := notNumber == nil && class.all < minRowsPerClass && len(a.classes) > 10
-		if 10*class.heldOut >= 9*class.all && !isResult {
-			r.lostClasses = append(r.lostClasses, fmt.Sprintf("%q (%d of %s)", name, class.heldOut, text.Count(class.all, "row")))
+		if a.corpus.split.isDrawn() && class.heldOut > 0 && 10*class.heldOut >= 9*class.all && !isResult {
+			r.heldOutClasses = append(r.heldOutClasses, fmt.Sprintf("%q (%d of %s)", name, class.heldOut, text.Count(class.all, "row")))
 		}
 	}
 }
 
-func reportLostClasses(lost []string, log func(string, ...any)) {
-	const maxNamed = 5
-	if len(lost) > maxNamed {
-		lost = append(lost[:maxNamed], fmt.Sprintf("and %d more", len(lost)-maxNamed))
+// without describes the classes that none of the used documents has. A rarer answer may be a typing error, and does not count.
+func (c rowClasses) without(used bitset.Set) (lost []string) {
+	isUsed := make([]bool, 1+len(c.Names))
+	for doc, class := range c.Of {
+		isUsed[class] = isUsed[class] || used.Has(doc)
 	}
-	if lost != nil {
+	for i, name := range c.Names {
+		if !isUsed[1+i] && c.Rows[i] >= minRowsPerClass {
+			lost = append(lost, fmt.Sprintf("%q (%s)", name, text.Count(c.Rows[i], "row")))
+		}
+	}
+	return lost
+}
+
+// firstClasses shortens a list for a message.
+func firstClasses(all []string) []string {
+	const maxNamed = 5
+	if len(all) <= maxNamed {
+		return all
+	}
+	return append(all[:maxNamed:maxNamed], fmt.Sprintf("and %d more", len(all)-maxNamed))
+}
+
+func reportHeldOutClasses(classes []string, log func(string, ...any)) {
+	if classes != nil {
 		log("warning: "+text.HeldOutClasses+": %s; copies of a row stay together:\n  - add different rows\n  - or set data.holdout to 0",
-			strings.Join(lost, ", "))
+			strings.Join(firstClasses(classes), ", "))
 	}
 }

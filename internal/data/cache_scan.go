@@ -33,7 +33,7 @@ func (c cachedScan) splitAndReport(ctx context.Context) error {
 	c.scanned.Stats.MarkedWrong = c.reportColumns()
 	if err == nil && c.refused() == nil {
 		c.split.reportExclusions()
-		reportLostClasses(c.scanned.lostClasses, c.log)
+		reportHeldOutClasses(c.scanned.heldOutClasses, c.log)
 	}
 	return cmp.Or(err, c.refused())
 }
@@ -178,7 +178,7 @@ func (c cachedScan) restore(r scanResult) {
 	for i := range c.files {
 		f := &c.files[i]
 		f.tailAt = r.Tails[i]
-		if f.source == nil || f.source.config.Limit == 0 { // drawing a sample reads all rows
+		if c.decoderOf(f.source).sample.limit == 0 { // drawing a sample reads all rows
 			f.checksum = r.Checksums[i]
 		}
 	}

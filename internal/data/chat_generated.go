@@ -60,9 +60,5 @@ func (u unfinishedCounts) report(finished int, r *reporter) {
 		reasons += "; to keep more, generate again with a larger --tokens"
 	}
 	rows := text.Count(finished+n, "generated row")
-	if n > finished && r.enforces(AllowUnfinishedReplies) {
-		r.gate(AllowUnfinishedReplies)("too little is left to train on without %d of %s: %s", n, rows, reasons)
-		return
-	}
 	r.log("warning: left out %d of %s: %s", n, rows, reasons)
 }

@@ -23,9 +23,9 @@ func TestGeneratedRows(t *testing.T) {
 	unfinished := generatedRow("", "", "error") + generatedRow(rendered, "fi", "length") + generatedRow(rendered, "f", "context")
 	for prompt, end := range map[string]string{rendered: "<|im_end|>", "Lot:": "<|endoftext|>"} {
 		s := rowSettings(t, "replies.jsonl", unfinished+generatedRow(prompt, reply, "stop"))
-		s.Template.Chat = true
+		s.Template.Chat, s.MinKept = true, defaultMinKept
 		_, err := Open(t.Context(), s, o)
-		wantError(t, err, "without 3 of 4 generated rows", AllowUnfinishedReplies)
+		wantError(t, err, "3 of 4 rows would be left out (3 with an unfinished reply)")
 		s.Allow = []string{AllowUnfinishedReplies}
 		d, log := openLogged(t, s, o)
 		if got, want := markedText(d), prompt+"["+reply+end+"]"; got != want {

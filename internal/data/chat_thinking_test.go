@@ -68,3 +68,17 @@ func TestAnswerForPythonStaysText(t *testing.T) {
 		}
 	}
 }
+
+func TestGreetingMayFollowASystemPrompt(t *testing.T) {
+	const needsQuestion = "{% if messages | selectattr('role', 'eq', 'user') | list | length == 0 %}{{ raise_exception('No question') }}{% endif %}"
+	o := qwenOptions(t)
+	row := chatRow("system", "Be brief.", "assistant", "Hello!", "user", "Q", "assistant", "A")
+	for _, kind := range hubmodel.ThinkingKinds {
+		for _, check := range []string{"", needsQuestion} {
+			d, log := openLogged(t, chatSettings(t, check+hubmodel.ThinkingTemplate(kind), row), o)
+			if got := markedText(d); !strings.Contains(got, "Hello!<|im_end|>]") || strings.Contains(log, "different prompt") {
+				t.Errorf("%s: trained %q\n%s", kind, got, log)
+			}
+		}
+	}
+}

@@ -29,6 +29,7 @@ type corpus struct {
 	reporter
 	files   []file // of data.path or of each source, then of data.validation
 	listed  []file // files, before any sample was taken
+	ignored []file // that a guess about a directory has left out; see checkOutcome
 	sources []*sourceReader
 	task    taskIndex
 	split   *split
@@ -96,6 +97,9 @@ func newTrainingCorpus(ctx context.Context, s Settings, task taskIndex, t *token
 	if slices.ContainsFunc(c.files, func(f file) bool { return f.besideUncommitted }) {
 		c.Correct(uncommittedCorrection)
 	}
+	if slices.ContainsFunc(c.files, func(f file) bool { return f.regrouped }) {
+		c.Correct(groupCorrection)
+	}
 	c.listed = c.files
 	return c, c.takeSample(ctx)
 }
@@ -109,6 +113,9 @@ func (c *corpus) listTraining(ctx context.Context, validation []file) ([]file, e
 	files, err := listFiles(ctx, c.settings, "data.path", c.settings.Path, use, c.log)
 	if err != nil {
 		return nil, err
+	}
+	for _, f := range files {
+		c.ignored = append(c.ignored, f.ignored...)
 	}
 	if held := realPaths(validation); len(held) > 0 {
 		if files = slices.DeleteFunc(files, func(f file) bool { return held[realPath(f.path)] }); !slices.ContainsFunc(files, isCandidate) {
@@ -241,7 +248,7 @@ func (p *pass) readFile(f *file) error {
 	case p.settings.Template.IsSet() || !isAuto(p.settings.Rows) && p.settings.Rows != "text":
 		return fmt.Errorf("%s is read as plain text, which has no columns; set data.format to its format", f.path)
 	}
-	if sampled, err := p.nextRow(); !sampled {
+	if sampled, err := p.nextRow(f); !sampled {
 		f.textBytes = 0
 		if err == nil {
 			f.counts.leaveOut(rowcount.NotSampled, 1)
@@ -308,12 +315,12 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 		if err == nil && (decode == nil || p.Unanswered) {
 			decode, err = p.chooseLayout(f, row, strings.TrimSpace(in.Compression+" "+format))
 			if _, unknown := errors.AsType[rows.UnknownColumns](err); unknown && in.LacksHeader() {
-				return missingHeaderError(f, row)
+				return missingHeaderError(f, row, format)
 			} else if err != nil && p.settings.BadRows != skipBadRows {
 				return cmp.Or(failure, err)
 			}
 		}
-		if sampled, err := p.nextRow(); err != nil {
+		if sampled, err := p.nextRow(f); err != nil {
 			return cmp.Or(failure, err)
 		} else if !sampled {
 			f.counts.usable++
@@ -364,9 +371,22 @@ func (p *pass) readRows(f *file, in *rows.File, format string) error {
 	return failure
 }
 
-func missingHeaderError(f *file, row rows.Row) error {
-	return fmt.Errorf("%s seems to have no header, because its first line looks like a row: %.40q; add a line that names the columns, such as prompt and completion, "+
-		"or if that line is the header, "+columns.Hint, f.path, row.Keys())
+// headerlessError is the rows.UnknownColumns of a file without a header.
+type headerlessError struct {
+	error
+	columns rows.UnknownColumns
+}
+
+func (e headerlessError) Unwrap() error { return e.columns }
+
+func missingHeaderError(f *file, row rows.Row, format string) error {
+	problem := fmt.Sprintf("%s seems to have no header, because its first line looks like a row: %.40q; ", f.path, row.Keys())
+	const isHeader = ", or if that line is the header, " + columns.Hint
+	if format == rows.XLSX {
+		return errors.New(problem + "add a line that names the columns, such as prompt and completion" + isHeader)
+	}
+	const numbers = "number its columns, as in gofsdp init --prompt-column column_1 --answer-column column_2"
+	return headerlessError{errors.New(problem + numbers + isHeader), row.Keys()}
 }
 
 func decodeRow(d *document, decode func(*document) error) error {

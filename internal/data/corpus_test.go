@@ -184,7 +184,8 @@ func TestDirectorySelection(t *testing.T) {
 	for _, c := range [][3]string{
 		{FormatText, "a.txt b.md c.py d.jsonl e.png f", "a.txt b.md c.py"},
 		{FormatJSONL, "a.txt d.jsonl", "d.jsonl"},
-		{FormatAuto, "README.md a.go fixture.json d.csv", "README.md a.go"},
+		{FormatAuto, "README.md a.go fixture.json d.csv", "d.csv"},
+		{FormatAuto, "README.md a.md b.md fixture.json", "README.md a.md b.md"},
 		{FormatAuto, "README.md info.json a.parquet b.jsonl.zst", "a.parquet b.jsonl.zst"},
 		{FormatAuto, "README.md a.json", "a.json"},
 		{FormatAuto, "README.md", "README.md"},

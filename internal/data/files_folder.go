@@ -98,6 +98,12 @@ func (s Settings) applyDescriptions(
 	})
 	if len(packed) > 0 && len(s.Include) == 0 {
 		log("warning: %s: %s", dir, dataset.FormatWarning(packed))
+		for _, name := range packed {
+			path := filepath.Join(dir, name)
+			if info, err := os.Stat(path); err == nil && dataset.NamedHeldOut(dataset.Stem(name)+".csv") == (use != dataset.Training) {
+				w.archives = append(w.archives, file{name: path, path: path, size: info.Size()})
+			}
+		}
 	}
 	return files, whole, nil
 }
@@ -163,6 +169,7 @@ func (c *corpus) selectSplits(files []file, use dataset.Use) []file {
 			continue // the user chose these files
 		}
 		logSelection(c.log, dir, selection)
+		c.noteUnassigned(files, dir, selection)
 		candidates, chosen := pathSet(dir, names[dir]), pathSet(dir, selection.Files)
 		leaveOut(func(f file) bool { return f.dir == dir && candidates[f.path] && !chosen[f.path] })
 	}
@@ -182,4 +189,18 @@ func (c *corpus) selectSplits(files []file, use dataset.Use) []file {
 		leaveOut(func(f file) bool { return !trained && heldOut[f.path] })
 	}
 	return files
+}
+
+// noteUnassigned records the files of dir that a selection by name gives to no split.
+func (c *corpus) noteUnassigned(files []file, dir string, s dataset.Selection) {
+	if s.ByChance {
+		c.Correct("a name such as strength_training marks no split by itself")
+	}
+	unassigned, assigned := pathSet(dir, s.Unassigned), pathSet(dir, slices.Concat(s.Files, s.Others))
+	splits := totalSize(slices.DeleteFunc(slices.Clone(files), func(f file) bool { return !assigned[f.path] }))
+	for _, f := range files {
+		if unassigned[f.path] && !isUnsplitCopy(f, splits) {
+			c.ignored = append(c.ignored, f)
+		}
+	}
 }

@@ -1,12 +1,10 @@
 package data
 
 import (
-	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
@@ -14,9 +12,10 @@ import (
 
 var (
 	textPatterns   = append([]string{"*.txt", "*.text"}, sourcePatterns...)
-	sourcePatterns = strings.Fields(`*.md *.rst *.tex *.org
-	*.go *.py *.c *.h *.cc *.cpp *.cxx *.hpp *.cu *.cuh *.rs *.java *.kt *.scala *.js *.jsx *.ts *.tsx *.rb *.php *.cs
-	*.swift *.jl *.lua *.pl *.r *.hs *.ml *.sh *.sql *.proto *.html *.css *.yaml *.yml *.toml`)
+	markupPatterns = strings.Fields("*.md *.rst *.tex *.org *.html")
+	sourcePatterns = slices.Concat(markupPatterns, scriptPatterns)
+	scriptPatterns = strings.Fields(`*.go *.py *.c *.h *.cc *.cpp *.cxx *.hpp *.cu *.cuh *.rs *.java *.kt *.scala *.js *.jsx *.ts *.tsx *.rb *.php *.cs
+	*.swift *.jl *.lua *.pl *.r *.hs *.ml *.sh *.sql *.proto *.css *.yaml *.yml *.toml requirements*.txt`)
 )
 
 // workbookPattern leaves out the lock file that Excel keeps beside an open workbook.
@@ -24,6 +23,8 @@ const workbookPattern = "[^~]*.xlsx"
 
 // isSource reports whether a file is source code or markup.
 func isSource(name string) bool { return matchesAny(sourcePatterns, filepath.Base(name)) }
+
+func isScript(name string) bool { return matchesAny(scriptPatterns, filepath.Base(name)) }
 
 // cardPatterns match the text files that accompany a dataset.
 var cardPatterns = []string{"readme*", "licen[sc]e*"}
@@ -39,8 +40,8 @@ func compressed(patterns ...string) (all []string) {
 	return all
 }
 
-// patternGroups returns the file name patterns for directories. Only the first
-// group with a match is read, so that fixtures in a source tree, or metadata
+// patternGroups returns the file name patterns for directories. selectGroup reads only
+// one group, so that fixtures in a source tree, or metadata
 // next to a dataset, do not become training data.
 func (s Settings) patternGroups() [][]string {
 	switch {
@@ -73,46 +74,6 @@ func (s Settings) patternGroups() [][]string {
 // directory, as data or as the description of a dataset.
 func (s Settings) Includes(name string) bool {
 	return dataset.IsDescription(name) || matchesAny(slices.Concat(s.patternGroups()...), name)
-}
-
-// selectGroup applies patternGroups to the files found in directories. It refuses to train on the smaller part
-// of them, such as the notes beside a dataset.
-func (s Settings) selectGroup(files []file, use dataset.Use, log func(string, ...any)) ([]file, error) {
-	if len(s.Include) > 0 {
-		return files, nil
-	}
-	files = slices.DeleteFunc(files, func(f file) bool { return dataset.IsMetadata(f.path) })
-	var cards, chosen, ignored []file
-	for _, patterns := range s.patternGroups() {
-		var group []file
-		isText := slices.Equal(patterns, textPatterns)
-		onlyCards := isText
-		for _, f := range files {
-			if name := filepath.Base(f.path); matchesAny(patterns, name) {
-				f.knownText = isText
-				group, onlyCards = append(group, f), onlyCards && isCard(name)
-			}
-		}
-		switch {
-		case onlyCards && len(group) <= len(cardPatterns):
-			cards = group
-		case chosen == nil:
-			chosen = group
-		default:
-			ignored = append(ignored, group...)
-		}
-	}
-	if totalSize(ignored) > totalSize(chosen) && use == dataset.Training && !s.Allows(AllowUnusedData) {
-		return chosen, Refusal(AllowUnusedData, fmt.Sprintf("files such as %s would be read, but not the larger ones in other formats, such as %s; "+
-			"name the files to read, or set data.include", chosen[0].path, ignored[0].path))
-	}
-	if len(ignored) > 0 {
-		log("warning: ignoring %s in other formats, such as %s; to read them, name them directly", text.Count(len(ignored), "file"), ignored[0].path)
-	}
-	if chosen == nil {
-		return cards, nil
-	}
-	return chosen, nil
 }
 
 // describePatterns summarizes patternGroups for an error message.

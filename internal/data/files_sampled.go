@@ -151,28 +151,33 @@ func (c *corpus) scaleSample(ctx context.Context) error {
 // trainingScale returns one factor for all training files. It limits the rows of the sources that have a
 // smaller one, so that the sample has the run's mix.
 func (c *corpus) trainingScale(ctx context.Context) (float64, error) {
-	if len(c.sources) == 0 && c.settings.MaxBytes == 0 {
+	if len(c.sources) == 0 && c.settings.MaxBytes == 0 && c.settings.Limit == 0 {
 		return cmp.Or(c.files[0].scale, 1), nil
-	} else if len(c.sources) == 0 {
-		sampled, all, err := c.estimateRows(ctx, slices.DeleteFunc(slices.Clone(c.files), func(f file) bool { return f.validation }))
-		return all / sampled, err
+	}
+	var datasets [][]file
+	for _, s := range c.sources {
+		datasets = append(datasets, s.files)
+	}
+	if datasets == nil {
+		datasets = [][]file{slices.DeleteFunc(slices.Clone(c.files), func(f file) bool { return f.validation })}
 	}
 	scale := 1.0
-	sampled, all := make([]float64, len(c.sources)), make([]float64, len(c.sources))
-	for i, s := range c.sources {
+	sampled, all := make([]float64, len(datasets)), make([]float64, len(datasets))
+	for i, files := range datasets {
 		var err error
-		if sampled[i], all[i], err = c.estimateRows(ctx, s.files); err != nil {
+		if sampled[i], all[i], err = c.estimateRows(ctx, files); err != nil {
 			return 0, err
 		}
-		if s.config.Limit > 0 {
-			all[i] = min(all[i], float64(s.config.Limit))
+		if limit := c.decoderOf(files[0].source).sample.limit; limit > 0 {
+			all[i] = min(all[i], float64(limit))
 		}
 		scale = max(scale, all[i]/sampled[i])
 	}
-	for i, s := range c.sources {
-		s.config.Limit = 0
+	for i, files := range datasets {
+		s := &c.decoderOf(files[0].source).sample
+		s.limit = 0
 		if n := max(math.Round(all[i]/scale), 1); n < sampled[i] {
-			s.config.Limit = int(n)
+			s.limit = int(n)
 		}
 	}
 	return scale, nil

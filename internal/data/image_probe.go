@@ -64,7 +64,7 @@ func (x *decoder) probeImages(f *file, only string) (found imageProbe) {
 	options.KeepBinary = func(string) bool { return true }
 	for row := range in.Rows(options) {
 		isImage := func(column string, s imageref.Source) bool {
-			named := pixels.HasExtension(s.Name) || chat.IsImage(column) || only != ""
+			named := pixels.HasExtension(s.Name) || chat.IsImage(column) && mayNameImage(column, s.Name) || only != ""
 			if s.IsPath() && (len(s.Name) > maxPathBytes || strings.Contains(s.Name, "\n") || !named && n >= thoroughRows) {
 				return false
 			}

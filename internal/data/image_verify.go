@@ -2,10 +2,13 @@ package data
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 	"sync"
 
 	"github.com/gofsdp/gofsdp/internal/data/sample"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 )
 
 // A command that only estimates a run, as init and plan do, decodes the first images up to sampledPixels, and one in
@@ -69,9 +72,37 @@ func (t *ImageTable) verifyImages(images []rowImage) error {
 		if !t.sample.includes(image.imageFile) {
 			continue
 		} else if err := image.verify(); err != nil {
-			return fmt.Errorf("%s: %w", image.name, err)
+			return damagedImageError{fmt.Errorf("%s: %w", image.name, err)}
 		}
 	}
+	return nil
+}
+
+// damagedImageError is the error of verifyImages.
+type damagedImageError struct{ error }
+
+func (e damagedImageError) Unwrap() error { return e.error }
+
+// checkedTasks has the samplers whose task has passed checkImages. One command has one sampler, and opens its data several times.
+var checkedTasks sync.Map
+
+// checkImages lets an estimate find the damaged images of a task, which the run finds when it loads the task.
+// The run also reports all other errors, since a client may lack the files.
+func (task TaskRows) checkImages(ctx context.Context, s Settings, t *tokenizer.Tokenizer) error {
+	sampler := sample.From(ctx)
+	if _, isChecked := checkedTasks.Load(sampler); isChecked || sampler == nil || len(task.Path) == 0 || t == nil || s.Images.Vocab == 0 {
+		return nil
+	}
+	s = task.Settings(ctx, s)
+	s.BadRows = ""
+	images := NewImageTable(s)
+	defer images.closeDecoder()
+	for _, err := range (QuestionReader{Scored: true, Images: images}).Read(ctx, s, t) {
+		if _, isDamaged := errors.AsType[damagedImageError](err); isDamaged {
+			return reword(err, func(m string) string { return "train.task.path: " + strings.TrimPrefix(m, "data.path: ") })
+		}
+	}
+	checkedTasks.Store(sampler, true)
 	return nil
 }
 

@@ -91,3 +91,15 @@ func TestImageSampleFollowsTheOrderOfRows(t *testing.T) {
 		t.Error("the sample has the image that a worker reached first")
 	}
 }
+
+func TestDamagedImageOfATaskIsFoundBeforeTraining(t *testing.T) {
+	o := imageOptions(t)
+	s := imageSettings(t, o, "a.jsonl", imageRow(`["A.png"]`, "<image>q", "a"))
+	s.BadRows = skipBadRows
+	task := imageSettings(t, o, "task.jsonl", imageRow(`["cut.png"]`, "<image>r", "b"))
+	writeBeside(t, task, "cut.png", testImages["D.png"][:len(testImages["D.png"])-20])
+	o.Task.Path = task.Path
+	_, err := Open(sample.With(t.Context(), sample.New(t.Context(), 1, nil)), s, o)
+	wantError(t, err, "train.task.path: ", "cut.png", "damaged")
+	wantError(t, questionsError(t, task, o), "cut.png", "damaged")
+}

@@ -167,7 +167,7 @@ func PrepareHeldOut(ctx context.Context, s Settings, t *tokenizer.Tokenizer, log
 		return nil, err
 	}
 	s.Holdout, s.Validation, s.Sources, s.Tokenizer, s.CompletionLength = holdOutAll, nil, nil, TokenizerModel, 0
-	s.Replay = 0
+	s.Replay, s.Limit = 0, 0
 	d, err := c.openFiles(ctx, s, t, TaskRows{})
 	if errors.Is(err, errPreference) && isAuto(s.Rows) && s.Loss != lossOnAll {
 		s.Rows = rowdecode.PreferenceRows
@@ -187,6 +187,9 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if err = cmp.Or(s.CheckAnswers(), s.checkPrefill(), err); err != nil {
 		return nil, err
 	}
+	if err := task.checkImages(ctx, s, t); err != nil {
+		return nil, err
+	}
 	var trained string
 	docs, err := newTrainingCorpus(ctx, s, indexTask(ctx, s, task, t, c.log), t, c.log)
 	if err != nil {
@@ -195,6 +198,8 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if s.Holdout != holdOutAll {
 		docs.enforce(s.Allows)
 		docs.split.protect(docs.task.contents())
+	} else {
+		docs.enforce(func(check string) bool { return s.Allows(check) || check != AllowUnusedData })
 	}
 	if err := docs.scaleSample(ctx); err != nil {
 		return nil, err
@@ -226,7 +231,7 @@ func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Token
 	if err != nil {
 		return nil, err
 	}
-	if err := docs.refused(); err != nil {
+	if err := cmp.Or(docs.refused(), docs.checkOutcome(d.outcome(docs))); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	if n := docs.scanned.DroppedBytes; n > 0 {

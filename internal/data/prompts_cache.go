@@ -177,7 +177,7 @@ func (c cache) reusePrompts(ctx context.Context, docs *corpus, key [32]byte, log
 func promptCacheKey(ctx context.Context, c *corpus, tokenizerDigest [32]byte) (key [32]byte, _ error) {
 	s := c.settings
 	sources, _ := json.Marshal(s.Sources) // they hold pointers; cannot fail
-	if !slices.ContainsFunc(s.Sources, func(source Source) bool { return source.Limit > 0 }) {
+	if s.Limit == 0 && !slices.ContainsFunc(s.Sources, func(source Source) bool { return source.Limit > 0 }) {
 		s.Seed = 0
 	}
 	s.Sources, s.CacheDir = nil, ""

@@ -116,6 +116,7 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 			}
 		}
 		var probe skipProbe
+		stopped := false // by the caller
 		err = c.each(ctx, func(d *document) error {
 			_, choices := c.Cells.Find("choices")
 			r.hasChoices = c.readsChoices && !chat.IsEmpty(choices)
@@ -141,7 +142,7 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 				if r.onQuestion != nil {
 					r.onQuestion(d)
 				}
-				if !yield(Prompt{Question: q, Input: d.promptInput(q, s)}, err) {
+				if stopped = !yield(Prompt{Question: q, Input: d.promptInput(q, s)}, err); stopped {
 					return errStop
 				}
 			}
@@ -165,7 +166,10 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 				skippedIn(c.files).report(&c.reporter)
 			}
 			c.reportColumns()
-			if err := c.refused(); err != nil {
+			if err = c.refused(); err == nil && r.Scored && !stopped {
+				err = c.checkOutcome(outcome{rows: sumCounts(c.files).account})
+			}
+			if err != nil {
 				yield(Prompt{}, err)
 			}
 		}

@@ -88,7 +88,7 @@ const maxProbedRows = 32
 // forEvaluation returns settings that read all of s.Path, and nothing else, as held-out rows.
 func (s Settings) forEvaluation() Settings {
 	s.Sources, s.Validation = nil, nil
-	s.MaxBytes, s.Holdout = 0, holdOutAll
+	s.MaxBytes, s.Limit, s.Holdout = 0, 0, holdOutAll
 	return s
 }
 

@@ -28,6 +28,7 @@ var (
 // columnAudit finds the parts of one file's rows that are not trained on.
 type columnAudit struct {
 	read        func(column string) bool // whether the layout reads all of a column
+	isClass     func(column string) bool // see pass.labelIsClass
 	templated   bool                     // the user chose the columns
 	readsImages bool
 	hasImages   bool                    // a row was read with an image
@@ -35,18 +36,19 @@ type columnAudit struct {
 	hasVideos   bool                    // a row was read with a video
 	roles       map[string]columns.Role // of the columns seen; columns.Metadata for those that are read
 
-	rows, wrong int
-	empty       emptyColumns
-	unfinished  unfinishedCounts
-	coordinates boxAudit
-	tokenizer   tokenizerAudit
-	prompts     promptCounts   // of preference pairs
-	label       string         // the column that marked rows as wrong
-	ignored     map[string]int // rows by the description of a part
-	splits      splitCounts
-	classes     string // a label column with numbers above 1, whose 0 is a class like the others
-	inPython    string // a column that a template prints in Python's notation
-	replyColumn string // an unread column that seems to have the reply which a chat ends without
+	rows, wrong  int
+	empty        emptyColumns
+	unfinished   unfinishedCounts
+	coordinates  boxAudit
+	tokenizer    tokenizerAudit
+	prompts      promptCounts   // of preference pairs
+	label        string         // the column that marked rows as wrong
+	ignored      map[string]int // rows by the description of a part
+	splits       splitCounts
+	classes      string // a label column with numbers above 1, whose 0 is a class like the others
+	labelIsClass *bool  // nil until a row has a false label
+	inPython     string // a column that a template prints in Python's notation
+	replyColumn  string // an unread column that seems to have the reply which a chat ends without
 
 	untaggedVideos string // the first column with videos that a row was read without
 	segments       int    // rows with a result of segmentColumn
@@ -113,7 +115,6 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 			continue
 		}
 		number, isFlag := chat.Flag(c.Value)
-		isFalse := c.Value.Type == gjson.False || strings.EqualFold(strings.TrimSpace(c.Value.Str), "false")
 		isPair := role == columns.Chosen || role == columns.Rejected
 		var matters bool
 		switch {
@@ -122,10 +123,11 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 		case role == columns.Label && number > 1:
 			a.classes = c.Name
 		case role == columns.Label && strings.EqualFold(strings.TrimSpace(c.Value.String()), d.Answer()): // a class
-		case role == columns.Label && isFalse && !a.templated && !strings.EqualFold(strings.TrimSuffix(d.Answer(), "."), "no"):
+		case role == columns.Label && isFalse(c.Value) && a.isClass(c.Name):
+		case role == columns.Label && isFalse(c.Value) && !a.templated && !strings.EqualFold(strings.TrimSuffix(d.Answer(), "."), "no"):
 			a.wrong, a.label = a.wrong+1, c.Name
 			return errMarkedWrong
-		case role == columns.Label && chat.MarksWrong(1, c.Value) && (isFalse || !a.templated),
+		case role == columns.Label && chat.MarksWrong(1, c.Value) && (isFalse(c.Value) || !a.templated),
 			(role == columns.Verdict || isFlag && isPair) && chat.MarksWrong(chat.Polarity(c.Name), c.Value):
 			a.count(fmt.Sprintf(seemsWrong, c.Name))
 		case role == columns.Label, role == columns.Verdict && isFlag:
@@ -133,7 +135,7 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 			matters = slices.ContainsFunc(chat.EmbeddedJSON(c.Value).Array(), func(v gjson.Result) bool { return chat.MarksWrong(1, v) })
 		case role == columns.Media && (d.Contains("<image") || d.Contains("<audio") || d.Contains("<video") || d.Contains("<|vision_start|>")):
 			return fmt.Errorf("column %.40q: %w", c.Name, errMedia)
-		case role == columns.Media && chat.IsImage(c.Name) && a.readsImages && d.images == nil:
+		case role == columns.Media && chat.IsImage(c.Name) && a.readsImages && d.images == nil && mayBeImageCell(*c):
 			a.count(fmt.Sprintf("column %.40q, "+untaggedImages, c.Name))
 		case role == columns.Media && chat.IsVideo(c.Name) && a.readsImages && d.videoColumn == "":
 			a.count(fmt.Sprintf("column %.40q, "+untaggedVideos, c.Name))
@@ -170,6 +172,11 @@ func (a *columnAudit) check(cells chat.Columns, d *document) error {
 		a.count("the tag <audio>, which stays text because audio is not supported")
 	}
 	return nil
+}
+
+func mayBeImageCell(c chat.Column) bool {
+	name, err := chat.ImageName(c.Value)
+	return err != nil || columns.Parse(c.Value).Type == gjson.JSON || mayNameImage(c.Name, name)
 }
 
 func (d *document) awaitsReply() bool {
@@ -281,7 +288,11 @@ func (r columnReport) report() (wrong int) {
 			}
 		}
 	}
-	for _, column := range r.warnOfUnreadImages() {
+	unread := r.warnOfUnreadImages()
+	if column := r.reportUnreadMedia(unread); column != "" {
+		unread = append(unread, column)
+	}
+	for _, column := range unread {
 		delete(unused, column)
 		maps.DeleteFunc(ignored, func(part string, _ int) bool { return strings.HasPrefix(part, fmt.Sprintf("column %.40q", column)) })
 	}

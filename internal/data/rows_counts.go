@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -23,6 +24,8 @@ type rowCounts struct {
 	noPrompt    tally // usable rows whose prompt is blank
 	rendered    tally // usable rows whose prompt the chat template wraps for a second time
 	emptyLists  tally // rows without an item of data.template.each
+
+	leftOutClasses map[string]int // the rows that gave no document, by classOf
 }
 
 // tally counts rows, and keeps the place of the first.
@@ -51,6 +54,9 @@ func (t tally) report(log func(string, ...any), finding, of, advice string) {
 
 // add counts a row, given the result of decoding it.
 func (n *rowCounts) add(d *document, err error) {
+	if err != nil && !errors.Is(err, rowdecode.ErrNoAnswer) {
+		n.leaveOutClass(classOf(d), 1)
+	}
 	switch {
 	case err == nil:
 		n.usable++
@@ -82,6 +88,15 @@ func (n *rowCounts) leaveOut(reason rowcount.Reason, rows int) {
 	n.account.LeaveOut(reason, rows)
 }
 
+func (n *rowCounts) leaveOutClass(class string, rows int) {
+	if n.leftOutClasses == nil {
+		n.leftOutClasses = map[string]int{}
+	}
+	if class != "" && len(n.leftOutClasses) <= maxClasses {
+		n.leftOutClasses[strings.Clone(class)] += rows
+	}
+}
+
 // isLeftOut reports whether err stands for a row that is left out on purpose, and not for a bad one.
 func isLeftOut(err error) bool {
 	return errors.Is(err, errMarkedWrong) || errors.Is(err, rowdecode.ErrUnfinished) || errors.Is(err, rowdecode.ErrNoAnswer)
@@ -95,6 +110,9 @@ func (n *rowCounts) merge(other rowCounts) {
 	n.noPrompt.merge(other.noPrompt)
 	n.rendered.merge(other.rendered)
 	n.emptyLists.merge(other.emptyLists)
+	for class, rows := range other.leftOutClasses {
+		n.leaveOutClass(class, rows)
+	}
 	for kind, t := range other.missing {
 		n.missing[kind].merge(t)
 	}
@@ -141,14 +159,6 @@ func (n rowCounts) report(r *reporter) {
 	of := text.Count(total, "row")
 	if n.missing[rowdecode.UnansweredItem].rows > 0 {
 		of = text.Count(total, "item")
-	}
-	var leftOut tally
-	for _, t := range n.missing[rowdecode.EmptyLeftOut:] {
-		leftOut.merge(t)
-	}
-	if 2*leftOut.rows > total && r.enforces(AllowMissingAnswers) {
-		r.gate(AllowMissingAnswers)("the answer is missing in %d of %s, such as %s, so most of the data would be left out; "+
-			"check the answer's column", leftOut.rows, of, leftOut.first)
 	}
 	for kind, t := range n.missing {
 		if warning := missingAnswerWarnings[kind]; warning != "" && t.rows > 0 {

@@ -48,8 +48,7 @@ type decodeBatch struct {
 
 // canDecodeAhead reports whether the rows of the current source are independent, and all of them are decoded.
 func (p *pass) canDecodeAhead() bool {
-	return workerCount() > 1 && !p.WholeRows && p.Templates.Each == nil && !p.settings.namesMediaColumn() &&
-		(p.source == nil || p.source.lastRow == 0)
+	return workerCount() > 1 && !p.WholeRows && p.Templates.Each == nil && !p.settings.namesMediaColumn() && p.decoder.sample.lastRow == 0
 }
 
 // decodeAhead yields the rows of a file in order. During each, p.decoded is a worker's result or nil.

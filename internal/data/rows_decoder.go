@@ -20,6 +20,7 @@ type decoder struct {
 	tokenizer    chat.Tokenizer // nil unless a token file is being built
 	readsChoices bool           // the caller uses the column "choices"
 
+	sample         rowSample
 	audits         map[string]*columnAudit // of the last pass, by file path
 	mixesSplits    bool                    // see split.findMixedSplits
 	sawImageColumn bool
@@ -41,6 +42,7 @@ func newDecoder(s Settings, t *tokenizer.Tokenizer) (*decoder, error) {
 	}
 	rowDecoder.Tokenizer = t
 	x := &decoder{Decoder: rowDecoder, settings: s, configured: s, audits: map[string]*columnAudit{}}
+	x.sample.limit = s.Limit
 	x.settings.Rows = x.Options.Rows
 	x.settings.TextKey = x.Options.TextKey
 	x.settings.Template.Chat = x.Options.Template.Chat

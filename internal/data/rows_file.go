@@ -59,6 +59,15 @@ func (p *pass) chooseLayout(f *file, row rows.Row, format string) (func(*documen
 	if p.settings.Images.Coordinates != "" && p.images != nil && p.onImage == nil && f.convention == nil {
 		f.convention = p.readConvention(f, best)
 	}
+	audit.isClass = func(column string) bool {
+		if audit.labelIsClass == nil {
+			audit.labelIsClass = new(p.labelIsClass(f, best, column))
+		}
+		if *audit.labelIsClass && !audit.templated {
+			p.Correct(labelCorrection)
+		}
+		return *audit.labelIsClass
+	}
 	var isChat bool // the current row
 	audit.read = func(column string) bool {
 		// The text of the other optional columns is looked for in each example.

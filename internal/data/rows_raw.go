@@ -65,7 +65,7 @@ func (x *decoder) probe(in *rows.File) *pass {
 // allColumns returns the options that read every column of a file.
 func (p *pass) allColumns() rows.Options {
 	o := rows.Options{Columns: p.Columns, ChooseList: p.chooseList, Select: func(all []string) (use, peek []string) { return nil, all }}
-	o.IsMessage = p.IsMessage
+	o.IsMessage, o.GuessHeader = p.IsMessage, !p.settings.Template.IsSet()
 	o.Sheet = p.settings.Sheet
 	if !isAuto(p.settings.Format) {
 		o.Format = p.settings.Format

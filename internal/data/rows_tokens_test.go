@@ -228,9 +228,11 @@ func TestTokenRowsThatWouldTrainOtherTokensStop(t *testing.T) {
 		withColumns(row, `"assistant_mask": [1]`):                  `the column "assistant_mask"`,
 		`{"input_ids": [1, 2, 3], "label": 2}` + "\n":              `the column "label"`,
 		tokenRow(o.Tokenizer, "Lot: [fig]<|endoftext|>"):           "will not learn to stop",
-		row + strings.Repeat(tokenRow(o.Tokenizer, "Lot: fig"), 2): AllowMissingAnswers,
+		row + strings.Repeat(tokenRow(o.Tokenizer, "Lot: fig"), 2): "(2 without an answer)",
 	} {
-		_, err := Open(t.Context(), rowSettings(t, "ids.jsonl", rows), o)
+		s := rowSettings(t, "ids.jsonl", rows)
+		s.MinKept = defaultMinKept
+		_, err := Open(t.Context(), s, o)
 		wantError(t, err, want)
 	}
 	s := rowSettings(t, "ids.jsonl", withColumns(row, `"text": "Lot: fig"`))

@@ -17,6 +17,7 @@ import (
 type scanResult struct {
 	Stats           Stats
 	Account         rowcount.Counts // Trained and HeldOut are known only after packing
+	EmptyTexts      int             // documents of plain text, and not excluded
 	Examples, Chats bool            // pairs or chats rather than plain text; any chats
 	Digest          [32]byte        // see digestOf
 
@@ -30,9 +31,10 @@ type scanResult struct {
 	FirstTaskRow                            string
 	leaked                                  []content // of the rows that were found
 
-	Requests      chat.RequestSummary
-	ReplayMatches bitset.Set // see replayPool
-	lostClasses   []string   // see classAudit
+	Requests       chat.RequestSummary
+	ReplayMatches  bitset.Set // see replayPool
+	Classes        rowClasses
+	heldOutClasses []string // see classAudit
 
 	// cachedScan.record adds the state of the split, the files and the decoder.
 	Held, Excluded     bitset.Set
@@ -59,12 +61,10 @@ func newAudits(c *corpus, of digestOf) []audit {
 		&countAudit{corpus: c}, newDigestAudit(of), &replyAudit{decoder: c.decoder},
 		&requestAudit{decoder: c.decoder},
 		replayAudit{&c.replay, c.task},
+		&classAudit{corpus: c, classes: map[string]*classRows{}},
 	}
 	if c.checksLeaks {
 		audits = append(audits, &leakAudit{task: c.task})
-	}
-	if c.split.isDrawn() {
-		audits = append(audits, &classAudit{classes: map[string]*classRows{}})
 	}
 	if c.heldOutRows != nil {
 		c.heldOutRows.reset()

@@ -66,6 +66,8 @@ type Settings struct {
 	Allow          []string           `yaml:"allow" accepts:"string" enum:"all,leaked_rows,bad_prompts,missing_answers,unfinished_replies,unused_data,template_mismatch,table_files,other_tokenizer,wrong_unit" help:"Checks of the data that only warn, instead of leaving rows out or stopping the run. leaked_rows, for example, trains on rows that repeat validation or task rows, or whose split column says test."`
 	Include        []string           `yaml:"include" resume:"content" help:"File name patterns to read inside directories; empty selects the usual extensions of the format."`
 	MaxBytes       int64              `yaml:"max_bytes" default:"0" min:"0" help:"Read whole documents of path, in order, up to this many bytes of text; 0 reads all."`
+	Limit          int                `yaml:"limit" default:"0" min:"0" help:"Read a random sample of this many rows of path, seeded by seed; 0 reads all."`
+	MinKept        float64            `yaml:"min_kept" default:"0.95" help:"Stop if less than this share of the rows, or of the bytes in a directory's files with rows, is used, or if a class of answers is lost. Bad, long and unanswered rows count as lost; a test split and a limit do not. 0 disables the check."`
 	Holdout        float64            `yaml:"holdout" default:"0.02" help:"Fraction of the documents held out for validation, below 1; 0 trains without validation."`
 	HoldoutBy      string             `yaml:"holdout_by" default:"row" enum:"row,prompt" help:"What holdout draws: row keeps only identical rows in one split, and prompt all rows with the same prompt or, if it has images, with the same images. Preference pairs and GRPO's rows are always split by prompt."`
 	HoldoutHash    string             `yaml:"holdout_hash" default:"input" enum:"input,full" help:"Text that decides whether a row is held out. input leaves out a shared system prompt, the instruction and the fixed text of template.prompt, so runs that differ in those hold out the same rows; full includes them."`
@@ -294,6 +296,14 @@ func (s Settings) Check() []error {
 	s.Videos.check(bad)
 	if s.MaxBytes < 0 {
 		bad("max_bytes", "%d is negative; 0 means all", s.MaxBytes)
+	}
+	if s.Limit < 0 {
+		bad("limit", "%d is negative; 0 means all", s.Limit)
+	} else if s.Limit > 0 && len(s.Sources) > 0 {
+		bad("limit", "applies only to data.path; give each of data.sources its own limit")
+	}
+	if !(s.MinKept >= 0 && s.MinKept <= 1) {
+		bad("min_kept", "%v is not a share from 0 to 1", s.MinKept)
 	}
 	if !(s.Holdout >= 0 && s.Holdout < 1) {
 		bad("holdout", "%v must be at least 0 and less than 1", s.Holdout)

@@ -34,7 +34,9 @@ type file struct {
 	origin
 	source *sourceReader // nil unless it is from data.sources
 
-	besideUncommitted bool // its path also selects files that are skipped; see tableFilter
+	besideUncommitted bool   // its path also selects files that are skipped; see tableFilter
+	regrouped         bool   // see groupCorrection
+	ignored           []file // those of its path that may have rows, and are not read; only one file of the path lists them
 
 	// These are set only for a client's sample; see files_sampled.go.
 	remote   *io.SectionReader
@@ -157,9 +159,12 @@ func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log 
 		}
 	}
 	named = tables.apply(named)
-	searched, err := s.selectGroup(tables.apply(searched), use, log)
-	files := append(named, searched...)
-	return files, errors.Join(append(w.errs, err, tables.check(ctx, s, files, log))...)
+	findRemote(ctx, searched)
+	files := append(named, s.selectGroup(tables.apply(searched), use, log)...)
+	if len(files) > 0 {
+		files[0].ignored = append(files[0].ignored, w.archives...)
+	}
+	return files, errors.Join(append(w.errs, tables.check(ctx, s, files, log))...)
 }
 
 const saveToFile = "rows are read several times, so save them to a file and name that"
@@ -202,14 +207,15 @@ func realPaths(files []file) map[string]bool {
 // directory that is reached a second time, as in a loop of links, is passed
 // over. Names that begin with a dot are passed over.
 type walker struct {
-	ctx     context.Context
-	include []string
-	skip    func(path, name string) bool
-	seen    map[string]bool
-	files   []file
-	paths   []string // of all data files and descriptions, also those that include leaves out
-	images  []string
-	errs    []error
+	ctx      context.Context
+	include  []string
+	skip     func(path, name string) bool
+	seen     map[string]bool
+	files    []file
+	paths    []string // of all data files and descriptions, also those that include leaves out
+	images   []string
+	archives []file // of rows, without an unpacked copy; see applyDescriptions
+	errs     []error
 }
 
 func (w *walker) fail(err error) {

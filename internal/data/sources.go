@@ -78,7 +78,7 @@ func (s Settings) Datasets() []Settings {
 // OfSource returns the settings that read Sources[i] alone, without its Limit and Repeat.
 func (s Settings) OfSource(i int) Settings {
 	source, pairs := s.Sources[i], s.hasPairs()
-	s.Sources, s.Path = nil, source.Path
+	s.Sources, s.Path, s.Limit = nil, source.Path, 0
 	s.Format = cmp.Or(source.Format, s.Format)
 	s.Rows = cmp.Or(source.Rows, s.Rows)
 	s.TextKey = cmp.Or(source.TextKey, s.TextKey)

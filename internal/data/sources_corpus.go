@@ -4,13 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
-	"github.com/gofsdp/gofsdp/internal/base/bitset"
-	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
-	"github.com/gofsdp/gofsdp/internal/data/splitmix"
 )
 
 // sourceReader is the state of one of Settings.Sources in a corpus.
@@ -19,10 +15,6 @@ type sourceReader struct {
 	config  Source
 	decoder *decoder
 	files   []file // a part of corpus.files
-
-	// The sample of Source.Limit, by the numbers of the rows and text files, counted from 1.
-	leftOut bitset.Set
-	lastRow int // 0 until the sample is drawn
 
 	keepsRows bool // none is held out by its draw
 	scanned   sourceCounts
@@ -87,74 +79,14 @@ func (s *sourceReader) list(ctx context.Context, settings Settings, c *corpus, v
 	if s.decoder, err = newDecoder(settings, c.Tokenizer); err != nil {
 		return nil, err
 	}
-	s.decoder.ChatTemplate = c.ChatTemplate
+	s.decoder.ChatTemplate, s.decoder.sample.limit = c.ChatTemplate, s.config.Limit
 	alone := corpus{decoder: s.decoder, log: s.key.logger(c.log), task: c.task}
 	files, err = alone.listTraining(ctx, validation)
+	c.ignored = append(c.ignored, alone.ignored...)
 	for i := range files {
 		files[i].source = s
 	}
 	return files, err
-}
-
-// drawSamples reads each source that has a limit, and chooses that many of its usable rows by
-// selection sampling (Knuth, The Art of Computer Programming, vol. 2, Algorithm 3.4.2 S).
-// Later passes do not decode the others.
-func (c *corpus) drawSamples(ctx context.Context) error {
-	for _, s := range c.sources {
-		if s.config.Limit == 0 || s.lastRow > 0 {
-			continue
-		}
-		alone, meter := *c, newMeter(ctx, "sampled", 0, c.log)
-		alone.files = s.files
-		var usable bitset.Set
-		remaining, last := 0, 0
-		err := alone.each(ctx, func(d *document) error {
-			meter.add(d.Size())
-			if !d.more {
-				remaining, last = remaining+1, d.number
-				usable.Add(d.number)
-			}
-			return nil
-		})
-		if err != nil {
-			return err
-		}
-		if remaining < s.config.Limit {
-			c.log("data: %s.limit is %d, but the source has only %s", s.key, s.config.Limit, text.Count(remaining, "row"))
-		}
-		r, needed := splitmix.New(uint64(c.settings.Seed), splitmix.Sample, 0), s.config.Limit
-		for number := 1; number <= last; number++ {
-			if !usable.Has(number) {
-				continue
-			}
-			if r.Below(uint64(remaining)) < uint64(needed) {
-				needed--
-			} else {
-				s.leftOut.Add(number)
-			}
-			remaining--
-		}
-		s.lastRow = last
-		if c.settings.MaxBytes == 0 {
-			s.lastRow = math.MaxInt // bad rows at the end are still counted
-		}
-		for i := range s.files {
-			s.files[i].checksum = 0
-		}
-	}
-	return nil
-}
-
-// nextRow counts a row or text file, and reports whether the source's sample has it.
-// The error is errFull after the last one within data.max_bytes.
-func (p *pass) nextRow() (sampled bool, err error) {
-	switch p.number++; {
-	case p.source == nil || p.source.lastRow == 0:
-		return true, nil
-	case p.number > p.source.lastRow:
-		return false, errFull
-	}
-	return !p.source.leftOut.Has(p.number), nil
 }
 
 // finishSources completes a scan: it collects the sources' corrections and checks that each has text.

@@ -99,8 +99,8 @@ func (x *exclusions) addTo(counts *rowcount.Counts) {
 // leavesNothing reports whether all training rows are excluded.
 func (x *exclusions) leavesNothing() bool { return x.candidates > 0 && x.total() == x.candidates }
 
-// reportExclusions logs the excluded rows. It refuses to go on without most of the data, unless that is the
-// user's own split: the cause is then a wrong column, or a greeting that starts most chats.
+// reportExclusions logs the excluded rows. It refuses to go on without any row, or without most because they
+// contain a few evaluated ones, such as a greeting that starts most chats. corpus.checkOutcome judges the other losses.
 func (s *split) reportExclusions() {
 	x, c := &s.excluded, s.corpus
 	for _, rule := range exclusionRules {
@@ -109,8 +109,8 @@ func (s *split) reportExclusions() {
 			continue
 		}
 		rows := fmt.Sprintf("%d of %s %s", t.rows, text.Count(x.candidates, "row"), rule.cause)
-		intended := rule.reason == rowcount.OtherSplit || rule.reason == rowcount.Leaked && t.rows <= 2*len(x.repeated)
-		if x.leavesNothing() || 2*t.rows > x.candidates && !intended {
+		sharesGreeting := rule.reason == rowcount.Leaked && t.rows > 2*len(x.repeated) && 2*t.rows > x.candidates
+		if x.leavesNothing() || sharesGreeting {
 			c.gate(rule.check)("too little is left to train on without the %s, such as %s; correct the data", rows, t.first)
 		} else {
 			c.log("warning: "+text.LeftOutRows+"%s, such as %s; to train on them, add %s to data.allow", rows, t.first, rule.check)
@@ -148,6 +148,9 @@ func (s *split) findMixedSplits() (found bool) {
 	for x, total := range totals {
 		if total.isMixed() && !x.mixesSplits && s.corpus.enforces(AllowLeakedRows) {
 			x.mixesSplits, found = true, true
+			if total.byWords {
+				x.Correct("rows whose split is named like test_sft are left out")
+			}
 		}
 	}
 	return found
@@ -179,11 +182,17 @@ func (d *document) where() string {
 type splitCounts struct {
 	training, heldOut int
 	column, value     string // of the first held-out row
+	byWords           bool   // a value has other words too, as train_sft has
 }
 
 // add counts the row d, which has the column c.
 func (s *splitCounts) add(c chat.Column, d *document) {
-	switch use, ok := dataset.UseOfSplit(c.Value.Str); {
+	use, ok := dataset.UseOfSplit(c.Value.Str)
+	if !ok && strings.Contains(strings.ToLower(c.Name), "split") { // a column such as subset may say blood_test
+		use, ok = dataset.UseOfWords(c.Value.Str)
+		s.byWords = s.byWords || ok
+	}
+	switch {
 	case !ok:
 	case use == dataset.Training:
 		s.training++
@@ -198,6 +207,7 @@ func (s *splitCounts) add(c chat.Column, d *document) {
 
 func (s *splitCounts) merge(other splitCounts) {
 	s.training, s.heldOut = s.training+other.training, s.heldOut+other.heldOut
+	s.byWords = s.byWords || other.byWords
 	s.column, s.value = cmp.Or(s.column, other.column), cmp.Or(s.value, other.value)
 }
 

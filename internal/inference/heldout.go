@@ -80,6 +80,7 @@ func unreadableRunData(in trained.Input, err error) error {
 // loadHeldOut returns the task of the rows that w holds out. It sets input.dataset, which the caller closes also after an error.
 func loadHeldOut(ctx context.Context, in trained.Input, w train.Work, input *passInput, cfg model.Config) (*task.Task, error) {
 	w.Data = input.settings(w.Data)
+	w.Data.MinKept = 0 // the run has decided which rows to use
 	d, err := w.OpenData(ctx, cfg, input.tok, nil)
 	if err != nil {
 		return nil, unreadableRunData(in, err)

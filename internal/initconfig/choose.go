@@ -121,7 +121,7 @@ func (vc valueChooser) checkParts() (err error) {
 // skipUnseenBadRows keeps a bad row outside the sample from ending the job on its GPUs.
 func (vc valueChooser) skipUnseenBadRows() {
 	if vc.Volume.Sampled && !vc.CountsTokens() || vc.Data != nil && vc.Data.HasUncheckedImages() {
-		vc.set("data.bad_rows", "skip", "only a sample was checked; the run and its report count the skipped rows")
+		vc.set("data.bad_rows", "skip", "only a sample was checked; the run counts the skipped rows, and data.min_kept bounds them")
 	}
 }
 

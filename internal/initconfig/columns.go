@@ -273,7 +273,7 @@ func (cf *columnFinder) writeColumns(ctx context.Context, r *defaults.Reader, se
 		return exit.User(err)
 	}
 	if set.undecided {
-		r.Settings.BadRows = "skip"
+		r.Settings.BadRows, r.Settings.MinKept = "skip", 0
 		return r.UseScratch()
 	}
 	for _, note := range m.Notes { // at once, since they explain the error of a row that does not fit

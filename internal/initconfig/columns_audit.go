@@ -36,16 +36,20 @@ func (c guesser) tried(ctx context.Context, n columns.Names) (string, error) {
 	}
 	s.EmptyAnswers = c.finder.EmptyAnswers()
 	omitted, err := omittedRows(ctx, s)
-	if err == nil {
-		return c.finder.command(n) + c.set.table.Preview(m) + omitted, nil
-	} else if !errors.Is(err, chat.ErrSkippable) {
+	var settings []string // that the command needs
+	if errors.Is(err, chat.ErrSkippable) {
+		s.BadRows, settings = "skip", []string{"data.bad_rows=skip"}
+		omitted, err = omittedRows(ctx, s)
+	}
+	if err != nil {
 		return "", err
 	}
-	s.BadRows = "skip"
-	if omitted, err = omittedRows(ctx, s); err != nil {
-		return "", err
+	if omitted != "" {
+		if loss, ok := errors.AsType[*data.LossError](s.CheckKeptRows(ctx)); ok {
+			settings = append(settings, loss.Setting)
+		}
 	}
-	return c.finder.command(n, "data.bad_rows=skip") + c.set.table.Preview(m) + omitted, nil
+	return c.finder.command(n, settings...) + c.set.table.Preview(m) + omitted, nil
 }
 
 // omittedRows reads the data, and returns a line for each kind of row that is bad or left out.

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
-	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
@@ -70,9 +69,6 @@ func (c guesser) choose(ctx context.Context) error {
 // layout returns the names of the columns that the rows' layout reads, if that has both a prompt and a reply.
 func (c guesser) layout() (_ columns.Layout, _ columns.Names, found bool) {
 	layouts := columns.Layouts
-	if c.set.names.Image == "" && slices.Contains(c.set.table.Keys(), c.set.settings.TextKey) && c.set.settings.Rows == data.FormatAuto {
-		layouts = nil // plain text precedes them
-	}
 	if !c.finder.fixed["train.objective"] || c.finder.cfg.Train.UsesPairs() {
 		layouts = slices.Concat(columns.PairLayouts, layouts)
 	}

@@ -88,7 +88,7 @@ func TestHoldoutGrowsPastDroppedPairs(t *testing.T) {
 			return object{"prompt": fmt.Sprint("Lot ", i), "chosen": fruit(i), "rejected": "No."}
 		})
 		for seed := range 2 {
-			if out := runInit(t, Options{Set: []string{fmt.Sprint("data.seed=", seed)}}); out.stopped {
+			if out := runInit(t, Options{Set: []string{fmt.Sprint("data.seed=", seed), "data.min_kept=0.5"}}); out.stopped {
 				t.Error(out.messages)
 			}
 		}

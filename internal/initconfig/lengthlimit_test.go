@@ -20,12 +20,32 @@ func TestGivenLengthLimitHoldsOnAnyRanks(t *testing.T) {
 		t.Errorf("GRPO has sequences of %d tokens", rl.draft.cfg.Data.SequenceLength)
 	}
 	for _, key := range []string{"data.sequence_length", "data.max_sequence_length"} {
-		cfg, _, err := initialize(t, "model", "rows.jsonl", key+"=128", "train.examples_per_step=16", "data.long_rows=drop")
+		cfg, _, err := initialize(t, "model", "rows.jsonl", key+"=128", "train.examples_per_step=16", "data.long_rows=drop", "data.min_kept=0.8")
 		must(t, err)
 		for _, ranks := range []int{1, 8} {
 			if got, _ := resolve(t, cfg, ranks); got.Data.SequenceLength != 128 {
 				t.Errorf("with %s=128, %d ranks have sequences of %d tokens", key, ranks, got.Data.SequenceLength)
 			}
 		}
+	}
+}
+
+func TestPairNeedsPositionsOnlyForItsLongerSide(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML) // which has 2,048 positions
+	writePairs := func(chosen int) {
+		long := `{"prompt": "Long %d", "chosen": "` + strings.Repeat("a", chosen) + `", "rejected": "` + strings.Repeat("b", 1500) + `"}`
+		writeFile(t, "rows.jsonl", repeatRow(`{"prompt": "%d?", "chosen": "a", "rejected": "b"}`, 20)+repeatRow(long, 1))
+	}
+	writePairs(1500)
+	cfg, _, err := initialize(t, "model", "rows.jsonl")
+	must(t, err)
+	if _, err := checkRun(t, cfg, 1); err != nil || cfg.Data.SequenceLength < 3000 {
+		t.Errorf("sequences have %d tokens: %v", cfg.Data.SequenceLength, err)
+	}
+	writePairs(2100)
+	cfg.Data.SequenceLength = 4096
+	if _, err := checkRun(t, cfg, 1); err == nil || !strings.Contains(err.Error(), "the model has 2048 positions") {
+		t.Errorf("a side beyond the positions: %v", err)
 	}
 }

@@ -1,6 +1,7 @@
 package train
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,10 +31,22 @@ func (w Work) OpenData(ctx context.Context, cfg model.Config, tok *tokenizer.Tok
 	if !w.Train.KeepsDataOrder {
 		d.Reorder(uint64(w.Train.Seed))
 	}
-	if err := w.Train.limitSteps(d.Train); err != nil {
+	if err := cmp.Or(checkPairPositions(d, cfg), w.Train.limitSteps(d.Train)); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
+}
+
+// checkPairPositions rejects a pair with a side beyond the model's positions, if the sequences are long enough for one.
+func checkPairPositions(d *data.Data, cfg model.Config) error {
+	if !d.Train.HasPairs() || d.Train.Length() <= cfg.MaxPositions {
+		return nil
+	}
+	if side := d.LongestSide(); side > cfg.MaxPositions {
+		return fmt.Errorf("data.sequence_length: a pair's prompt and one answer have %d tokens, but the model has %d positions "+
+			"(max_position_embeddings); lower it to that, and set data.long_rows to drop or truncate", side, cfg.MaxPositions)
+	}
+	return nil
 }
 
 // OpenHeldOut opens all of s.Path as one held-out set, packed for the model.

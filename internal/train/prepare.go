@@ -88,6 +88,15 @@ func (w Work) newPlan(ranks, rank int, sharding fsdp.Sharding, cfg model.Config,
 	return fsdp.NewPlan(o)
 }
 
+// MaxSequenceLength returns the longest sequence for a model. Both answers of a pair continue the positions of its prompt,
+// so a pair may have twice as many tokens as the model has positions; OpenData checks each side.
+func (s Settings) MaxSequenceLength(cfg model.Config) int {
+	if s.UsesPairs() {
+		return 2 * cfg.MaxPositions
+	}
+	return cfg.MaxPositions
+}
+
 // OptionsOver returns the options from which NewPlanOver builds its plan, except that
 // it treats overlap: auto as full, the starting point of a search.
 func (s Settings) OptionsOver(ranks, rank int, sharding fsdp.Sharding, cfg model.Config, seqLen int) (o fsdp.Options, err error) {
@@ -95,7 +104,7 @@ func (s Settings) OptionsOver(ranks, rank int, sharding fsdp.Sharding, cfg model
 		return o, err
 	}
 	s.Batch = s.paddedBatch(ranks*max(s.MicroBatch, 1)) / ranks
-	if seqLen > cfg.MaxPositions {
+	if seqLen > s.MaxSequenceLength(cfg) {
 		return o, fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", seqLen, cfg.MaxPositions)
 	}
 	o = s.planOptions(cfg, seqLen, ranks)

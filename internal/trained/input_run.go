@@ -57,6 +57,9 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 	if !in.IsExplicit("data.empty_answers") {
 		rows.EmptyAnswers = r.Settings.EmptyAnswers
 	}
+	if !in.IsExplicit("data.min_kept") {
+		rows.MinKept = run.Data.MinKept
+	}
 	if in.ForLoss {
 		if !in.IsExplicit("data.bad_rows") {
 			rows.BadRows = r.Settings.BadRows

@@ -38,7 +38,7 @@ var phrases = map[Reason]string{
 	Bad:            "skipped as bad",
 	RepeatedHeader: "repeating the header",
 	EmptyList:      "with an empty list",
-	NotSampled:     "beyond a source's limit",
+	NotSampled:     "beyond the limit",
 	NoAnswer:       "without an answer",
 	MarkedWrong:    "marked as wrong",
 	Unfinished:     "with an unfinished reply",
@@ -92,13 +92,22 @@ func (c Counts) TotalLeftOut() (total int) {
 // String returns a text such as "20 rows: 15 trained, 2 held out, 3 left out (2 too long, 1 marked as wrong)".
 func (c Counts) String() string {
 	line := fmt.Sprintf("%s: %d trained, %d held out", text.Count(c.Read, "row"), c.Trained, c.HeldOut)
-	var parts []string
-	largestFirst := func(a, b Reason) int { return cmp.Or(c.LeftOut[b]-c.LeftOut[a], cmp.Compare(a, b)) }
-	for _, reason := range slices.SortedFunc(maps.Keys(c.LeftOut), largestFirst) {
-		parts = append(parts, fmt.Sprintf("%d %s", c.LeftOut[reason], cmp.Or(phrases[reason], "for another reason")))
-	}
-	if parts == nil {
+	if len(c.LeftOut) == 0 {
 		return line
 	}
-	return fmt.Sprintf("%s, %d left out (%s)", line, c.TotalLeftOut(), strings.Join(parts, ", "))
+	return fmt.Sprintf("%s, %d left out (%s)", line, c.TotalLeftOut(), c.DescribeLeftOut())
+}
+
+// Reasons returns the keys of LeftOut, the most frequent first.
+func (c Counts) Reasons() []Reason {
+	return slices.SortedFunc(maps.Keys(c.LeftOut), func(a, b Reason) int { return cmp.Or(c.LeftOut[b]-c.LeftOut[a], cmp.Compare(a, b)) })
+}
+
+// DescribeLeftOut returns a text such as "2 too long, 1 marked as wrong".
+func (c Counts) DescribeLeftOut() string {
+	var parts []string
+	for _, reason := range c.Reasons() {
+		parts = append(parts, fmt.Sprintf("%d %s", c.LeftOut[reason], cmp.Or(phrases[reason], "for another reason")))
+	}
+	return strings.Join(parts, ", ")
 }

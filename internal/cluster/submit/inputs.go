@@ -84,7 +84,7 @@ func checkModel(cfg *config.Config, in inputs.Input, dir string, files *bundle.B
 	switch length, limit := cfg.Data.SequenceLength, source.Config.MaxPositions; {
 	case err != nil:
 		return err
-	case length > limit && !cfg.Train.Infers():
+	case length > cfg.Train.MaxSequenceLength(source.Config) && !cfg.Train.Infers():
 		return fmt.Errorf("%s has %d positions (max_position_embeddings), but data.sequence_length is %d; lower it", in.Path, limit, length)
 	case in.Kind == inputs.Model && (cfg.Train.Weights == "fresh" || cfg.Run.Checkpoint.ResumeFrom != ""):
 		return nil

@@ -88,9 +88,15 @@ func (r Rendering) Reply(i int) (Reply, error) {
 	}
 	reply, prompt, err := r.replyIn(i, r.t.ReplyThinking(r.c, i))
 	if err == nil && prompt.turns == nil {
-		return r.asPrinted(i, true), nil
+		reply = r.asPrinted(i, true)
 	}
+	reply.Unprompted = reply.Unprompted && !r.c.isGreeting(i)
 	return reply, err
+}
+
+// isGreeting reports whether message i precedes the first question. Nothing generates it, so it needs no generation prompt.
+func (c Conversation) isGreeting(i int) bool {
+	return i < slices.IndexFunc(c.Messages, func(m Message) bool { return m.Role == User })
 }
 
 // replyIn is Reply in a thinking mode, and also returns the prompt. That is zero, as is the reply, if the template

@@ -375,6 +375,7 @@ func (g *guesser) findAnswer(rewards bool) {
 		return c.rank(answerNames) >= 0 && !c.isMetadata() && !c.isMislabelled() &&
 			!strings.HasPrefix(g.answer.name, c.name+"_") // label beside label_text
 	}
+	g.free = slices.DeleteFunc(g.free, func(c *column) bool { return isRival(c) && c.name == g.answer.name && c.repeats(g.answer) }) // in another case
 	g.Sure = g.Sure && (rewards || !slices.ContainsFunc(g.free, isRival))
 	g.free = slices.DeleteFunc(g.free, isRival)
 	g.Answers = []string{g.answer.path}

@@ -44,7 +44,7 @@ var (
 	pairOptional   = slices.Concat(PairPrompts, alpacaOptional)
 )
 
-// Layouts are in order of precedence. Plain text, whose column is a setting, precedes them all.
+// Layouts are in order of precedence. Plain text, whose column is a setting, follows them.
 var Layouts = []Layout{
 	{Name: MessageRows, Prompt: "messages", Optional: chat.OptionalColumns},
 	{Name: ShareGPTRows, Prompt: "conversations", Optional: chat.OptionalColumns},

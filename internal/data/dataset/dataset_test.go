@@ -75,6 +75,10 @@ func TestByName(t *testing.T) {
 		{"qa(test).csv qa(train).csv", Training, "qa(train).csv"},
 		{"training_data/a_test.csv training_data/a_train.csv", Training, "training_data/a_train.csv"},
 		{"train/a.csv train/test.csv", Training, "train/a.csv"},
+		{"medqa.csv medqa_test.csv", Training, "medqa.csv"},
+		{"chats.csv test_set.csv", Training, "chats.csv"},
+		{"final_test.csv raw.csv sft_train.csv", Training, "sft_train.csv; warning: ignoring raw.csv"},
+		{"a.csv blood_test.csv strength_training.csv", Training, "a.csv blood_test.csv strength_training.csv; warning: training on blood_test.csv"},
 		// No mix of splits.
 		{"devops.csv threshold_outliers.csv train.csv unit_tests.csv", Training, all},
 		{"testdata/a.txt tests/a.txt train/a.txt", Training, all},

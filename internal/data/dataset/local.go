@@ -89,6 +89,7 @@ func ByName(names []string, use Use, isSource func(name string) bool) Selection 
 			hasTraining[path.Dir(name)] = true
 		}
 	}
+	partners := partnersOf(names)
 	for _, name := range names {
 		kind, isExact := kindOfFile(name)
 		// A file's name wins over its directory's in train/test.csv, and in
@@ -104,6 +105,7 @@ func ByName(names []string, use Use, isSource func(name string) bool) Selection 
 		} else if isExact && !strings.Contains(name, "/") {
 			exactData[kind] = true
 		}
+		isExact = isExact || kind.heldOut() && IsTable(name) && partners.marksSplit(name)
 		kinds[kind] = append(kinds[kind], name)
 		if kind.heldOut() && isExact {
 			exact = append(exact, name)
@@ -112,6 +114,11 @@ func ByName(names []string, use Use, isSource func(name string) bool) Selection 
 		}
 	}
 	train, unassigned := kinds[Training], kinds[unknownUse]
+	// strength_training.jsonl beside oncology.jsonl is one more subject.
+	byChance := train != nil && unassigned != nil && exact == nil && loose != nil && !slices.ContainsFunc(train, partners.marksTraining)
+	if byChance {
+		train = nil
+	}
 	whole, texts := Selection{Files: names}, !slices.ContainsFunc(names, IsTable)
 	// In a collection of texts, a few names have such words by chance.
 	evident := exactData[Training] && (exactData[Validation] || exactData[Testing])
@@ -121,6 +128,7 @@ func ByName(names []string, use Use, isSource func(name string) bool) Selection 
 		return whole
 	case train == nil:
 		s := whole
+		s.ByChance = byChance
 		if exact != nil && unassigned != nil {
 			s = Selection{Split: "train", Files: slices.Concat(unassigned, loose), Others: exact}
 		} else {
@@ -141,9 +149,41 @@ func ByName(names []string, use Use, isSource func(name string) bool) Selection 
 	if use == Training && texts {
 		s.Files = slices.Concat(s.Files, unassigned)
 	} else if use == Training && unassigned != nil {
-		s.Warnings = []string{unassignedWarning(unassigned)}
+		s.Unassigned, s.Warnings = unassigned, []string{unassignedWarning(unassigned)}
 	}
 	return s
+}
+
+// partners has the kinds of the files that share a directory and all words but that of a split, as qa.csv and qa_test.csv do.
+type partners map[string][]Use
+
+func partnerKey(name string) string {
+	return path.Join(path.Dir(name), strings.Join(datasetWords(path.Base(name)), "_"))
+}
+
+func partnersOf(names []string) partners {
+	all := partners{}
+	for _, name := range names {
+		kind, _ := kindOfFile(path.Base(name))
+		if key := partnerKey(name); IsTable(name) && !slices.Contains(all[key], kind) {
+			all[key] = append(all[key], kind)
+		}
+	}
+	return all
+}
+
+// marksSplit reports whether a file's word of a split is no chance: it has a partner, or is named like test_set.
+func (p partners) marksSplit(name string) bool {
+	own, _ := kindOfFile(path.Base(name))
+	rest := strings.Join(datasetWords(path.Base(name)), "_")
+	hasPartner := slices.ContainsFunc(p[partnerKey(name)], func(kind Use) bool { return kind.heldOut() != own.heldOut() })
+	return own != unknownUse && (hasPartner || slices.Contains([]string{"set", "data", "dataset", "split"}, rest))
+}
+
+// marksTraining is marksSplit for a training file. Only the word "training" in its own name is also ordinary English.
+func (p partners) marksTraining(name string) bool {
+	_, isExact := kindOfFile(name)
+	return isExact || !IsTable(name) || !slices.Contains(words(path.Base(name)), "training") || p.marksSplit(name)
 }
 
 func unassignedWarning(names []string) string {

@@ -67,6 +67,12 @@ func UseOfSplit(name string) (use Use, ok bool) {
 	return Validation, strings.EqualFold(name, "holdout") || strings.EqualFold(name, "heldout")
 }
 
+// UseOfWords is UseOfSplit for a name with other words too, such as test_sft.
+func UseOfWords(name string) (use Use, ok bool) {
+	use = kindOf(name)
+	return use, use != unknownUse
+}
+
 // kindOfFile returns the kind of split that a path suggests. exact is set if a directory or
 // the file is named by nothing but the keyword and numbers. Such a name wins, so that
 // training_data/test.csv is a test file; otherwise the outermost one does.
@@ -123,12 +129,12 @@ func IsArchive(name string) bool {
 	return slices.Contains([]string{".xz", ".bz2", ".lz4", ".zip", ".tar", ".tgz", ".7z"}, extension(name))
 }
 
-// stem returns a name without its extensions.
-func stem(name string) string {
+// Stem returns a name without its extensions.
+func Stem(name string) string {
 	if name = uncompressed(name); IsArchive(name) {
 		name = strings.TrimSuffix(name, path.Ext(name))
 	}
-	if isData(name) {
+	if isData(name) || extension(name) == ".xlsx" {
 		name = strings.TrimSuffix(name, path.Ext(name))
 	}
 	return name
@@ -139,10 +145,10 @@ func stem(name string) string {
 func PackedData(names []string) []string {
 	unpacked := map[string]bool{}
 	for _, name := range names {
-		unpacked[stem(name)] = unpacked[stem(name)] || isData(name)
+		unpacked[Stem(name)] = unpacked[Stem(name)] || isData(name)
 	}
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		return !IsArchive(name) || !isData(strings.TrimSuffix(name, path.Ext(name))) || unpacked[stem(name)]
+		return !IsArchive(name) || !isData(strings.TrimSuffix(name, path.Ext(name))) || unpacked[Stem(name)]
 	})
 }
 
@@ -154,13 +160,13 @@ func otherFormats(names []string, split string) (unread []string) {
 	read := dataFiles(names)
 	unnamed := splitLabels(read) == nil // then train has the files without a word of a split
 	for _, name := range read {
-		stems[path.Base(stem(name))] = true
+		stems[path.Base(Stem(name))] = true
 	}
 	for _, name := range names {
-		if stems[path.Base(stem(name))] && !packed[name] || isHidden(name) || IsMetadata(name) || !IsTable(name) && !packed[name] {
+		if stems[path.Base(Stem(name))] && !packed[name] || isHidden(name) || IsMetadata(name) || !IsTable(name) && !packed[name] {
 			continue
 		}
-		kind, _ := kindOfFile(stem(name) + ".csv")
+		kind, _ := kindOfFile(Stem(name) + ".csv")
 		if kind == kindOf(split) || kind == unknownUse && kindOf(split) == Training && (unnamed || packed[name]) {
 			unread = append(unread, name)
 		}
@@ -176,7 +182,7 @@ func isHidden(name string) bool {
 // fr/train, or train_sft and train_gen. Numbers in that name only count shards.
 func splitLabels(files []string) (labels []string) {
 	for _, name := range files {
-		parts := strings.Split(stem(name), "/")
+		parts := strings.Split(Stem(name), "/")
 		if m := shardName.FindStringSubmatch(path.Base(name)); m != nil {
 			parts[len(parts)-1] = m[1]
 		}

@@ -35,6 +35,6 @@ func datasetWords(name string) []string {
 	if m := shardName.FindStringSubmatch(name); m != nil {
 		name = m[1]
 	}
-	parts := strings.FieldsFunc(strings.ToLower(withKeywords(stem(name))), func(r rune) bool { return strings.ContainsRune("-._ ", r) })
+	parts := strings.FieldsFunc(strings.ToLower(withKeywords(Stem(name))), func(r rune) bool { return strings.ContainsRune("-._ ", r) })
 	return slices.DeleteFunc(parts, func(part string) bool { return kindOf(part) != unknownUse })
 }

@@ -41,10 +41,13 @@ func VideosInCell(c *chat.Conversation, column string, value gjson.Result) (vide
 	return []chat.Video{clip}, nil
 }
 
+// ErrVideoURL is the error for a link in place of a video's path.
+var ErrVideoURL = errors.New("URLs are not fetched; download the video, and give its path")
+
 // ResolveVideo is Resolve for a video file or a frame.
 func (r Root) ResolveVideo(name string) (string, error) {
 	if strings.Contains(strings.TrimPrefix(name, "file://"), "://") {
-		return "", errors.New("URLs are not fetched; download the video, and give its path")
+		return "", ErrVideoURL
 	}
 	path, err := pixels.Resolve(r.Dir, name, r.LinkTarget)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -78,8 +78,10 @@ func New(s Options, loadTemplate func() (*chat.Template, error)) (*Decoder, erro
 		}
 		return x, nil
 	}
-	if s.detectsLayout() || s.Rows == columns.TextRows {
-		x.addLayout(Layout{columns.TextRows, []string{s.TextKey}, x.DecodeText})
+	// Beside a chat or an instruction, a column "text" is a copy or a passage. A column that the user has named wins.
+	text, isNamed := Layout{columns.TextRows, []string{s.TextKey}, x.DecodeText}, s.TextKey != "text"
+	if s.detectsLayout() && isNamed || s.Rows == columns.TextRows {
+		x.addLayout(text)
 	}
 	for _, known := range columns.Layouts {
 		switch l := (Layout{known.Name, known.Columns(), x.decoderOfLayout(known.Name)}); {
@@ -89,6 +91,9 @@ func New(s Options, loadTemplate func() (*chat.Template, error)) (*Decoder, erro
 		default:
 			x.addLayout(l)
 		}
+	}
+	if s.detectsLayout() && !isNamed {
+		x.addLayout(text)
 	}
 	if s.detectsLayout() && s.Template.Chat {
 		x.Layouts = append(x.Layouts, Layout{transcriptRows, []string{s.TextKey}, x.decodeTranscript})
@@ -136,7 +141,10 @@ func (x *Decoder) Detect(row rows.Row) ([]Layout, error) {
 			continue
 		}
 		if !slices.ContainsFunc(l.Columns, func(c string) bool { return !row.Get(c).Exists() }) {
-			if l.Name == GeneratedRows { // it reads an episode's messages itself
+			if l.Name == columns.TextRows && found != nil {
+				x.Correct(`a chat or an instruction is read in place of the column "text" beside it`)
+				continue
+			} else if l.Name == GeneratedRows { // it reads an episode's messages itself
 				found = slices.DeleteFunc(found, func(other Layout) bool { return other.Name == "messages" })
 			}
 			found = append(found, l)
@@ -151,7 +159,7 @@ func (x *Decoder) Detect(row rows.Row) ([]Layout, error) {
 		return nil, fmt.Errorf(`%w, expected one of: prompt, question, problem, messages, conversations, instruction; %s, or set data.template.prompt to "{{ column }}"`, rows.UnknownColumns(row.Keys()), columns.Hint)
 	} else if len(found) == 0 {
 		fix := `set data.template.prompt and data.template.completion to "{{ column }}"`
-		if x.Layouts[0].Name == "text" && !hasImages {
+		if slices.ContainsFunc(x.Layouts, func(l Layout) bool { return l.Name == columns.TextRows }) && !hasImages {
 			fix = "set data.text_key to the text column, or " + fix
 		}
 		if !x.Options.Evaluation && slices.ContainsFunc(columns.TaskPrompts, row.Has) {
@@ -182,6 +190,15 @@ func (x *Decoder) Decode(d *Document, l Layout) error {
 		x.addInstruction(d)
 	}
 	return err
+}
+
+// DecodeAs is Decode with the layout that another decoder has detected.
+func (x *Decoder) DecodeAs(d *Document, l Layout) error {
+	own := slices.IndexFunc(x.Layouts, func(other Layout) bool { return other.Name == l.Name && slices.Equal(other.Columns, l.Columns) })
+	if own < 0 {
+		return rows.UnknownColumns(d.Row.Keys())
+	}
+	return x.Decode(d, x.Layouts[own])
 }
 
 // DecodeText reads a row of plain text.

@@ -19,6 +19,9 @@ func readCSV(r *bufio.Reader, layout layout, columns []string, out *emitter) err
 	out.schema = cellType
 	var header, written []string // the names, and the record that has them
 	spacedHeader := false
+	if layout.numbered > 0 {
+		header = numberedColumns(layout.numbered)
+	}
 	var object []byte
 	for more := true; more; {
 		record, err := in.next()
@@ -47,8 +50,12 @@ func readCSV(r *bufio.Reader, layout layout, columns []string, out *emitter) err
 				out.corrected("a repeated CSV header with a byte order mark is no row")
 			}
 		case len(record) < len(header) || filled(record[len(header):]) > 0:
-			more = out.bad(fmt.Errorf("the header on line %d has %d columns, but this row has %d; quote fields that contain %q or a line break",
-				layout.headerLine, len(header), len(record), layout.delimiter))
+			first := "the header"
+			if layout.numbered > 0 {
+				first = "the first row"
+			}
+			more = out.bad(fmt.Errorf("%s on line %d has %d columns, but this row has %d; quote fields that contain %q or a line break",
+				first, layout.headerLine, len(header), len(record), layout.delimiter))
 		default:
 			if in.correction != "" {
 				out.corrected(in.correction)
@@ -147,6 +154,7 @@ type layout struct {
 	spaced     bool // see recordReader
 	headerLine int
 	score      int
+	numbered   int // the number of columns if headerLine is a row; see numberedColumns
 }
 
 // sniffLayout picks the delimiter that yields a header with an expected column

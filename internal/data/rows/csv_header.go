@@ -7,10 +7,23 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
-// lacksHeader reports whether the line that a layout takes for the header is probably a row.
-func lacksHeader(head []byte, l layout) bool {
+// numberedColumn matches the names of the columns of a CSV file without a header.
+var numberedColumn = lazyregexp.New(`^column_[1-9]\d*$`)
+
+func numberedColumns(n int) (names []string) {
+	for i := range n {
+		names = append(names, "column_"+strconv.Itoa(i+1))
+	}
+	return names
+}
+
+// findHeader reports whether the line that l takes for the header is probably a row. It makes l read that line
+// as one if o expects numbered columns which the line does not name, or if o lets the guess decide.
+func findHeader(head []byte, l *layout, o Options) (lacksHeader bool) {
 	in := newRecordReader(bufio.NewReader(bytes.NewReader(head)), l.delimiter)
 	var records [][]string
 	for len(records) <= sniffRecords {
@@ -21,7 +34,19 @@ func lacksHeader(head []byte, l layout) bool {
 			records = append(records, slices.Clone(record))
 		}
 	}
-	return records != nil && resemblesRows(records[0], records[1:])
+	if records == nil {
+		return false
+	}
+	lacksHeader = resemblesRows(records[0], records[1:])
+	names := func(columns []string) bool {
+		return slices.ContainsFunc(records[0], func(field string) bool { return findColumn(columns, field) >= 0 })
+	}
+	expected := slices.DeleteFunc(slices.Clone(o.Columns), func(name string) bool { return !numberedColumn.MatchString(name) })
+	if len(expected) > 0 && !names(expected) || o.GuessHeader && lacksHeader && !names(o.Columns) {
+		l.numbered, l.headerLine = len(records[0]), 1 // without a header, no line is a title
+		return false
+	}
+	return lacksHeader
 }
 
 // resemblesRows reports whether a header looks like the records below it: in some column it repeats a

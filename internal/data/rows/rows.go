@@ -116,6 +116,10 @@ type Options struct {
 	Format  string   // empty detects it
 	Columns []string // names that may occur; they identify a CSV header below a title
 
+	// GuessHeader reads a CSV file whose first line looks like a row as one without a header. Its columns are then
+	// column_1, column_2 and so on, as they also are if Columns has such a name.
+	GuessHeader bool
+
 	// Sheet selects one of a workbook's sheets, and may be empty if only one has rows. With SheetOptional,
 	// that one is also read if it has another name.
 	Sheet         string
@@ -191,7 +195,7 @@ func (f *File) readRows(o Options) iter.Seq2[Row, error] {
 		case CSV, TSV:
 			head, _ := f.text.Peek(sniffBytes)
 			layout := sniffLayout(head, format, o.Columns)
-			f.lacksHeader = lacksHeader(head, layout)
+			f.lacksHeader = findHeader(head, &layout, o)
 			err = readCSV(f.text, layout, o.Columns, out)
 		case Parquet:
 			err = readParquet(f.file, f.size, o, out, f.source.Parts.Groups...)

@@ -186,7 +186,7 @@ func FuzzReaders(f *testing.F) {
 		detect("name", content)
 		_ = readJSONL(in(), &emitter{line: 1, yield: check})
 		_ = readCSV(in(), sniffLayout(content, CSV, []string{"text"}), []string{"text"}, &emitter{line: 1, yield: check})
-		lacksHeader(content, sniffLayout(content, CSV, nil))
+		findHeader(content, new(sniffLayout(content, CSV, nil)), Options{GuessHeader: true})
 		last = len(content) // rows that share a line are numbered
 		_ = readJSON(in(), "", &emitter{line: 1, yield: check})
 		if outline, _ := outlineObject(newJSONReader(in())); outline != nil {

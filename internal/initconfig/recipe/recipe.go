@@ -195,6 +195,9 @@ func accepted(key *trainerkeys.Key) string {
 // leaveOutOwnChoices turns off what init would otherwise choose, and that changes what is learned.
 func (r *Recipe) leaveOutOwnChoices() {
 	off := [][2]string{{"train.patience", "0"}, {"train.export_best", "false"}, {"train.eval_every", "0"}, {"data.holdout", "0"}}
+	if r.job.value("data.long_rows") == "drop" || r.job.value("data.bad_rows") == "skip" { // the recipe has chosen to lose those rows
+		off = append(off, [2]string{"data.min_kept", "0"})
+	}
 	allowed := "leaked_rows, bad_prompts, unfinished_replies, wrong_unit"
 	if r.result != nil { // a script that trains no end token gets a warning
 		allowed += ", template_mismatch"

@@ -51,7 +51,11 @@ type survey struct {
 
 func newSurvey(d *data.Data, maxPositions int, cutsOutliers bool, fixed schedule, scale sample.Scale) survey {
 	lengths := slices.AppendSeq(slices.Collect(d.Train.Lengths()), d.HeldOut.Lengths())
-	s := surveyOf(lengths, d.Train.HasExamples(), cutsOutliers, maxPositions)
+	limit := maxPositions
+	if d.Train.HasPairs() && !scale.Sampled() && !cutsOutliers && d.LongestSide() <= maxPositions { // the two answers share their positions
+		limit *= 2
+	}
+	s := surveyOf(lengths, d.Train.HasExamples(), cutsOutliers, limit)
 	s.fixed = fixed
 	s.pairs = d.Train.HasPairs()
 	if s.examples {

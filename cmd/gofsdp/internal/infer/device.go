@@ -32,7 +32,7 @@ type DataFlags struct {
 }
 
 // readingKeys are the keys of the data section that DataFlags.Set accepts.
-var readingKeys = []string{"format", "sheet", "rows", "text_key", "template.text", "template.prompt", "template.completion", "template.chosen", "template.rejected", "template.each", "template.chat", "chat_template", "chat_rendering", "system", "instruction", "loss", "long_rows", "whole_rows", "bad_rows", "empty_answers", "allow", "include", "images.max_tokens", "images.min_tokens", "images.column", "images.root", "images.link_target", "images.strip_prefix", "images.coordinates", "videos.fps", "videos.max_frames", "videos.frame_tokens", "videos.column", "videos.files", "videos.decode_gigapixels"}
+var readingKeys = []string{"format", "sheet", "rows", "text_key", "template.text", "template.prompt", "template.completion", "template.chosen", "template.rejected", "template.each", "template.chat", "chat_template", "chat_rendering", "system", "instruction", "loss", "long_rows", "whole_rows", "bad_rows", "empty_answers", "min_kept", "allow", "include", "images.max_tokens", "images.min_tokens", "images.column", "images.root", "images.link_target", "images.strip_prefix", "images.coordinates", "videos.fps", "videos.max_frames", "videos.frame_tokens", "videos.column", "videos.files", "videos.decode_gigapixels"}
 
 // setKeys applies the values of --set, which may name readingKeys, the other keys, and the keys of those sections.
 func setKeys(b *config.Binding, set, others []string, sections ...string) error {

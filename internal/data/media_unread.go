@@ -1,0 +1,165 @@
+package data
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/imageref"
+	"github.com/gofsdp/gofsdp/internal/data/pixels"
+	"github.com/gofsdp/gofsdp/internal/data/rows"
+	"github.com/gofsdp/gofsdp/internal/data/videofile"
+)
+
+// This file is the part of the check of the outcome that finds rows which are used without their media. It goes by
+// the content of the files that a column names, so it also finds those that the probes for readable media pass over.
+
+// unreadMedia is a column that refers to images or videos.
+type unreadMedia struct {
+	column  string
+	isVideo bool
+	cause   error // why they cannot be read, if that is known
+}
+
+// reportUnreadMedia stops at the first file whose rows were read without any media although a column has some.
+// It returns that column, or "". reported are the columns that other checks have named.
+func (r columnReport) reportUnreadMedia(reported []string) string {
+	for i := range r.files[:min(len(r.files), maxProbedRows)] {
+		f := &r.files[i]
+		a := r.audits[f.path]
+		if a == nil || a.hasImages || a.hasVideos || a.read != nil && a.rows == 0 { // the rows have failed
+			continue
+		}
+		m := r.findUnreadMedia(f, a, reported)
+		if m.column == "" {
+			continue
+		}
+		log := r.gate(AllowUnusedData)
+		if r.settings.MinKept == 0 {
+			log = r.log
+		}
+		log("warning: %s", m.describe(f, a.readsImages))
+		return m.column
+	}
+	return ""
+}
+
+func (m unreadMedia) describe(f *file, readsImages bool) string {
+	kind := "images"
+	if m.isVideo {
+		kind = "videos"
+	}
+	problem := fmt.Sprintf("%s is read without the %s in its column %.80q", f.name, kind, m.column)
+	remedies := []string{fmt.Sprintf("to use them, set data.%s.column to %.80q", kind, m.column)}
+	if m.cause != nil {
+		problem += fmt.Sprintf(", which cannot be read (%v)", m.cause)
+	}
+	if !readsImages {
+		remedies[0] += ", with a model that reads " + kind
+	}
+	if m.isVideo {
+		remedies = append(remedies, "to leave them out, --set data.videos.column="+noVideoColumn)
+	}
+	return problem + text.Remedies(remedies...)
+}
+
+// findUnreadMedia examines the first rows of a file. It ignores the errors that reading the file reports.
+func (x *decoder) findUnreadMedia(f *file, a *columnAudit, skipped []string) unreadMedia {
+	in, err := f.contents().Open()
+	if err != nil {
+		return unreadMedia{}
+	}
+	defer in.Close()
+	p, root := x.probe(in), x.imageRoot(f)
+	options := p.allColumns()
+	options.IgnoresVectors = true
+	findsVideos := x.settings.Videos.Column != noVideoColumn
+	n, links, linked := 0, 0, ""
+	for row := range in.Rows(options) {
+		p.Cells = chat.AppendColumns(p.Cells[:0], row)
+		for _, column := range imageref.Candidates(p.Cells, "") {
+			sources, _ := p.columnImages(column)
+			if len(sources) == 0 || slices.Contains(skipped, column) || !mayBePath(sources[0].Name, n < thoroughRows) {
+				continue
+			}
+			name := sources[0].Name
+			if m, ok := sniffMedia(root, name); ok && (findsVideos || !m.isVideo) {
+				m.column = strings.Clone(column)
+				return m
+			}
+			// A link is harmless as a part of the example, as its origin, and beside plain text.
+			if findsVideos && isVideoLink(column, name) && a.read != nil && !a.read(column) && !originName.MatchString(column) {
+				links, linked = links+1, cmp.Or(linked, strings.Clone(column))
+			}
+		}
+		if n++; n == probedImageRows {
+			break
+		}
+	}
+	if 10*links < n || linked == "" { // a few of many kinds of links
+		return unreadMedia{}
+	}
+	return unreadMedia{linked, true, imageref.ErrVideoURL}
+}
+
+// mayBePath reports whether a value is worth a look at the disk. Unless thorough, it needs an extension or a scheme.
+func mayBePath(value string, thorough bool) bool {
+	extension := filepath.Ext(value)
+	return len(value) <= maxPathBytes && !strings.Contains(value, "\n") &&
+		(thorough || strings.Contains(value, "://") || len(extension) > 2 && len(extension) <= len(".jpeg") && !strings.Contains(extension, " "))
+}
+
+// sniffMedia reports whether name is a file with an image or a video, or a Git LFS pointer to one.
+func sniffMedia(root imageref.Root, name string) (m unreadMedia, ok bool) {
+	path, err := root.Resolve(root.Strip(imageref.Source{Name: name}).Name)
+	if err != nil || !isRegularFile(path) {
+		return m, false
+	}
+	namesVideo := videofile.HasExtension(name) || slices.Contains(videofile.AmbiguousExtensions, strings.ToLower(filepath.Ext(name)))
+	switch {
+	case pixels.IsImageFile(path), pixels.HasExtension(name) && isLFSPointer(path):
+		return unreadMedia{cause: root.Check(imageref.Source{Name: name})}, true
+	case videofile.IsVideoFile(path), namesVideo && isLFSPointer(path):
+		return unreadMedia{isVideo: true, cause: videofile.CheckFormat(path)}, true
+	}
+	return m, false
+}
+
+func isRegularFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular()
+}
+
+func isLFSPointer(path string) bool {
+	in, err := rows.Source{Path: path}.Open()
+	if err != nil {
+		return false
+	}
+	defer in.Close()
+	return in.IsLFSPointer()
+}
+
+// videoSites have links that show no extension.
+var videoSites = strings.Fields("youtube.com youtu.be vimeo.com bilibili.com tiktok.com dailymotion.com")
+
+func isVideoLink(column, value string) bool {
+	link, err := url.Parse(value)
+	if err != nil || link.Host == "" {
+		return false
+	}
+	isSite := func(site string) bool { return strings.HasSuffix("."+link.Hostname(), "."+site) }
+	return chat.IsVideo(column) || videofile.HasExtension(link.Path) || slices.ContainsFunc(videoSites, isSite)
+}
+
+// mayNameImage reports whether a value in a column with an image's name could be a picture, unlike that of docker_image.
+func mayNameImage(column, value string) bool {
+	words := chat.NameWords(column)
+	isPlainName := len(words) > 0 && chat.IsImage(words[0]) && !strings.Contains(value, ":") // it may lack its extension
+	return isPlainName || pixels.HasExtension(value) || pixels.IsDataURL(value) || value == rows.Binary || strings.Contains(value, "://")
+}

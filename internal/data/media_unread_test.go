@@ -1,0 +1,59 @@
+package data
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestUnreadMediaIsFoundByContent(t *testing.T) {
+	const lfs = "version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 9\n"
+	files := map[string]string{
+		"p.png": lfs, "p.mp4": lfs, "p.pdf": lfs, "still": "\x00\x00\x00\x1cftypavif", "code.ts": "export const a = 1;",
+		"clip.ts": strings.Repeat("\x47"+strings.Repeat("\x00", 187), 3),
+	}
+	o := imageOptions(t)
+	for column, want := range map[string]string{
+		`"file_name": "p.png"`:                              "run git lfs pull",
+		`"file": "p.mp4"`:                                   "without the videos",
+		`"attachment": {"name": "still"}`:                   "AVIF",
+		`"file": ["clip.ts"]`:                               "transport stream",
+		`"video_url": "https://example.invalid/watch?v=1"`:  "URLs are not fetched",
+		`"link": "https://www.youtube.com/watch?v=example"`: "data.videos.column=none",
+
+		`"file": "code.ts"`: "",
+		`"file": "p.pdf"`:   "",
+		`"source": "https://www.youtube.com/watch?v=example"`: "",
+		`"link": "https://example.invalid/page"`:              "",
+		`"docker_image": "python:3.11"`:                       "",
+		`"image": "ghcr.io/org/task:latest"`:                  "",
+	} {
+		for _, readsImages := range []bool{true, false} {
+			s := rowSettings(t, "a.jsonl", withColumns(turnsRow("q", "a"), column))
+			s.MinKept = defaultMinKept
+			if readsImages {
+				s = s.ForImages(o.Tokenizer.Dir(), imageVocab)
+			}
+			for name, content := range files {
+				writeBeside(t, s, name, content)
+			}
+			if want == "" {
+				openLogged(t, s, o)
+				if found, cause := s.FindImageColumn(t.Context()); found != "" || cause != nil {
+					t.Errorf("%s: init would find the images %q: %v", column, found, cause)
+				}
+				continue
+			}
+			_, err := Open(t.Context(), s, o)
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: got %v, want %q", column, err, want)
+			}
+			if _, err = PrepareHeldOut(t.Context(), s, o.Tokenizer, nil); err == nil {
+				t.Errorf("%s: eval does not stop", column)
+			}
+			s.Allow = []string{AllowUnusedData}
+			if _, log := openLogged(t, s, o); !strings.Contains(log, "is read without the") {
+				t.Errorf("%s is allowed without a warning: %q", column, log)
+			}
+		}
+	}
+}

@@ -1,0 +1,260 @@
+package data
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+)
+
+const (
+	defaultMinKept = 0.95
+	goodRow        = `{"prompt": "Q%d", "completion": "A%[1]d"}`
+)
+
+// tolerantSettings reads the directory d with the most tolerant values that init writes.
+func tolerantSettings(t *testing.T, files map[string]string) Settings {
+	t.Chdir(writeFiles(t, files))
+	return Settings{
+		Path: []string{"d"}, SequenceLength: 64, Tokenizer: TokenizerModel, CacheDir: t.TempDir(),
+		MinKept: defaultMinKept, BadRows: skipBadRows, LongRows: dropLongRows, EmptyAnswers: skipEmptyAnswers,
+	}
+}
+
+func labelledRows(reply, label string, n int) string {
+	return numbered(`{"prompt": "`+reply+`? %d", "completion": "`+reply+`", "label": `+label+`}`, n)
+}
+
+var advisedShare = regexp.MustCompile(`--set data\.min_kept=([\d.]+)`)
+
+func TestLossesStopTheRunUntilTheAdviceIsFollowed(t *testing.T) {
+	good, long := numbered(goodRow, 40), strings.Repeat("x", 100)
+	rows := func(format string) map[string]string {
+		return map[string]string{"d/a.jsonl": good + numbered(format, 10)}
+	}
+	for name, c := range map[string]struct {
+		files map[string]string
+		want  string
+		edit  func(*Settings)
+	}{
+		"bad rows":      {rows("{broken %d"), "10 of 50 rows would be left out (10 skipped as bad)", nil},
+		"long rows":     {rows(`{"prompt": "%d` + long + `", "completion": "A"}`), "(10 too long)", nil},
+		"blank prompts": {rows(`{"prompt": "", "completion": "B%d"}`), "(10 with a blank or faulty prompt)", nil},
+		"no answers":    {rows(`{"prompt": "R%d", "completion": ""}`), "(10 without an answer)", nil},
+		"wrong answers": {rows(`{"prompt": "R%d", "completion": "B%[1]d", "label": false}`), "(10 marked as wrong)", nil},
+		"prompts":       {rows(`{"prompt": "%d` + long + `", "completion": "A"}`), "(10 too long)", func(s *Settings) { *s = s.ForPrompts(8, "auto") }},
+		"sample":        {rows("{broken %d"), "10 of 50 rows", func(s *Settings) { s.Limit = 5 }},
+		"equal answers": {
+			map[string]string{"d/a.jsonl": numbered(`{"prompt": "Q%d", "chosen": "A", "rejected": "B"}`, 9) +
+				numbered(`{"prompt": "R%d", "chosen": "A", "rejected": "A"}`, 3)},
+			"(3 with nothing to predict)", func(s *Settings) { s.Rows = rowdecode.PreferenceRows },
+		},
+		"class": {
+			map[string]string{"d/a.jsonl": labelledRows("yes", "1", 100) + labelledRows("no", "1", 100) +
+				numbered(`{"prompt": "%d`+long+`", "completion": "maybe"}`, 5)},
+			`would be left out: "maybe" (5 rows)`, nil,
+		},
+		"larger notes": {map[string]string{"d/train.jsonl": good, "d/notes.md": numbered("Note %d", 9000)}, "but not d/train.jsonl", nil},
+		"smaller book": {
+			map[string]string{"d/a.jsonl": numbered(goodRow, 3000), "d/book.txt": numbered("Line %d", 9000)}, "but not d/book.txt", nil,
+		},
+		"in no split": {
+			map[string]string{"d/train.jsonl": good, "d/test.jsonl": pairRow, "d/more.jsonl": numbered(goodRow, 9)},
+			"d/train.jsonl (1.5 KiB) would be read, but not d/more.jsonl", nil,
+		},
+		"other format": {map[string]string{"d/a.jsonl": good, "d/b.json": numbered(goodRow, 9)}, "but not d/b.json", nil},
+		"archive":      {map[string]string{"d/a.jsonl": good, "d/b.jsonl.xz": long + long}, "but not d/b.jsonl.xz", nil},
+		"source": {
+			map[string]string{"d/a.jsonl": good, "d/b.json": numbered(goodRow, 9)},
+			"but not d/b.json", func(s *Settings) { s.Path, s.Sources = nil, []Source{{Path: s.Path}} },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, o := tolerantSettings(t, c.files), Options{Tokenizer: baseTokenizer(t, "")}
+			if c.edit != nil {
+				c.edit(&s)
+			}
+			var err error
+			for range 2 { // the cache must not hide the problem
+				_, err = Open(t.Context(), s, o)
+				wantError(t, err, c.want, "data.min_kept")
+			}
+			if t.Failed() {
+				return
+			}
+			s.MinKept, err = strconv.ParseFloat(advisedShare.FindStringSubmatch(err.Error())[1], 64)
+			must(t, err)
+			openLogged(t, s, o)
+		})
+	}
+}
+
+func TestOrdinaryFilesTrainWithoutAStop(t *testing.T) {
+	rows := func(prefix string, n int) string { return numbered(strings.Replace(goodRow, "Q", prefix, 1), n) }
+	splits := func(name string, n int) string {
+		return numbered(`{"prompt": "`+name+`%d", "completion": "A", "split": "`+name+`"}`, n)
+	}
+	for name, c := range map[string]struct {
+		files   map[string]string
+		trained int
+	}{
+		"subjects": {map[string]string{
+			"d/cardiology.jsonl": rows("c", 20), "d/oncology.jsonl": rows("o", 20), "d/blood_test.jsonl": rows("b", 5), "d/strength_training.jsonl": rows("s", 5),
+		}, 50},
+		"test file":       {map[string]string{"d/medqa.jsonl": rows("a", 20), "d/medqa_test.jsonl": rows("t", 20)}, 20},
+		"test set":        {map[string]string{"d/chats.jsonl": rows("a", 20), "d/test_set.jsonl": rows("t", 20)}, 20},
+		"split column":    {map[string]string{"d/a.jsonl": splits("train_sft", 20) + splits("test_sft", 20)}, 20},
+		"script":          {map[string]string{"d/train.jsonl": rows("a", 20), "d/prepare.py": numbered("x = %d", 500), "d/requirements.txt": "torch"}, 20},
+		"notes":           {map[string]string{"d/train.jsonl": rows("a", 20), "d/CHANGELOG.md": "Added rows.", "d/README.md": numbered("Line %d", 500)}, 20},
+		"statistics":      {map[string]string{"d/a.jsonl": rows("a", 20), "d/stats.json": `{"rows": 20, "note": "` + strings.Repeat("x", 300) + `"}`}, 20},
+		"copy as JSON":    {map[string]string{"d/a.jsonl": rows("a", 20), "d/a.json": rows("a", 20) + "\n\n"}, 20},
+		"test as JSON":    {map[string]string{"d/a.jsonl": rows("a", 20), "d/eval.json": rows("e", 50)}, 20},
+		"unsplit copy":    {map[string]string{"d/train.jsonl": rows("a", 20), "d/test.jsonl": rows("t", 9), "d/all.jsonl": rows("a", 20) + rows("t", 9)}, 20},
+		"boolean classes": {map[string]string{"d/a.jsonl": labelledRows("Supported", "true", 20) + labelledRows("Refuted", "false", 20)}, 40},
+		"two bad rows":    {map[string]string{"d/a.jsonl": rows("a", 8) + "{\n{\n"}, 8},
+		"the share":       {map[string]string{"d/a.jsonl": rows("a", 95) + numbered("{broken %d", 5)}, 95},
+		"empty lines":     {map[string]string{"d/a.jsonl": numbered(`{"text": "Line %d of the text"}`+"\n"+`{"text": ""}`, 20)}, 20},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := tolerantSettings(t, c.files)
+			s.WholeRows = true
+			d, log := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, "")})
+			if got := d.Rows(); got.Trained != c.trained {
+				t.Errorf("%v, want %d trained\n%s", got, c.trained, log)
+			}
+		})
+	}
+}
+
+func TestEvaluationStopsIfItLosesRows(t *testing.T) {
+	s := tolerantSettings(t, map[string]string{"d/a.jsonl": numbered(goodRow, 20) + numbered(`{"prompt": "R%d", "completion": ""}`, 10)})
+	o := Options{Tokenizer: baseTokenizer(t, "")}
+	_, err := PrepareHeldOut(t.Context(), s, o.Tokenizer, nil)
+	wantError(t, err, "10 of 30 rows would be left out")
+	wantError(t, questionsError(t, s, o), "10 of 30 rows would be left out")
+}
+
+func TestTextBesideAnExampleIsNotTrained(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, promptingTemplate)}
+	for row, text := range map[string]string{alpacaRow: "### Instruction: Translate. ### Response: Hello", pingRow: "A passage on another subject."} {
+		want, _ := openLogged(t, rowSettings(t, "a.jsonl", row), o)
+		got, log := openLogged(t, rowSettings(t, "a.jsonl", withColumns(row, `"text": "`+text+`"`)), o)
+		if markedText(got) != markedText(want) || got.Corrections() == nil || strings.Contains(log, "warning") != (row == pingRow) {
+			t.Errorf("trained %q with the corrections %q, want %q\n%s", markedText(got), got.Corrections(), markedText(want), log)
+		}
+	}
+}
+
+func TestLimitDrawsTheSampleOfOneSource(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, "")}
+	s := tolerantSettings(t, map[string]string{"d/a.jsonl": numbered(goodRow, 300), "v.jsonl": numbered(`{"prompt": "V%d", "completion": "A"}`, 30)})
+	s.Validation = []string{"v.jsonl"}
+	source := s
+	source.Path, source.Sources = nil, []Source{{Path: s.Path, Limit: 20}}
+	want, _ := openLogged(t, source, o)
+	s.Limit = 20
+	for _, what := range []string{"fresh", "cached"} {
+		d, _ := openLogged(t, s, o)
+		checkRows(t, what, d.Rows(), rowcount.Counts{Read: 330, Trained: 20, HeldOut: 30, LeftOut: leftOut{rowcount.NotSampled: 280}})
+		if markedText(d) != markedText(want) {
+			t.Errorf("%s: trained %q, want %q", what, markedText(d), markedText(want))
+		}
+	}
+	s.Seed++
+	if other, _ := openLogged(t, s, o); markedText(other) == markedText(want) {
+		t.Error("another seed draws the same sample")
+	}
+}
+
+func TestCSVWithoutHeaderKeepsItsFirstRow(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, "")}
+	for _, content := range []string{"a,1\nb,2\n", "column_1,column_2\na,1\nb,2\n", "a\t1\nb\t2\n"} {
+		s := rowSettings(t, "a.csv", content)
+		s.Template = rowdecode.Template{Prompt: "{{ column_1 }}:", Completion: "{{ column_2 }}"}
+		if d, _ := openLogged(t, s, o); markedText(d) != "a:[1<|endoftext|>]b:[2<|endoftext|>]" {
+			t.Errorf("%q: trained %q", content, markedText(d))
+		}
+	}
+}
+
+// drawDamage returns a directory with n rows of goodRow, to which it adds stray files, columns and damaged rows.
+func drawDamage(r *rand.Rand, n int) (files map[string]string, damaged int) {
+	pick := func(all ...string) string { return all[r.IntN(len(all))] }
+	var columns []string
+	for range r.IntN(3) {
+		columns = append(columns, pick(`"id": 7`, `"text": "Some other words here."`, `"docker_image": "python:3.11"`, `"label": true`,
+			`"source": "web"`, `"split": "train_sft"`, `"url": "https://example.invalid/page"`, `"score": 0.5`))
+	}
+	rate := []float64{0, 0.02, 0.05, 0.3}[r.IntN(4)]
+	var content strings.Builder
+	for i := range n {
+		row := fmt.Sprintf(goodRow+"\n", i)
+		if r.Float64() < rate {
+			damaged++
+			row = pick(`{"prompt": "cut`, `{"prompt": "", "completion": "X"}`, `{"prompt": "X", "completion": ""}`, `{"prompt": "X", "completion": null}`,
+				`{"prompt": "X`+strconv.Itoa(i)+`", "completion": "X", "label": false}`, `{"prompt": "`+strings.Repeat("X", 99)+`", "completion": "X"}`, `[1]`) + "\n"
+		} else if columns != nil {
+			row = withColumns(row, strings.Join(columns, ", "))
+		}
+		content.WriteString(row)
+	}
+	files = map[string]string{"d/" + pick("train.jsonl", "qa.jsonl", "data/train.jsonl", "qa.json"): content.String()}
+	lines := []int{1, 20, 2000}[r.IntN(3)]
+	strays := map[string]string{
+		"README.md": numbered("X %d", lines), "notes.md": numbered("X %d", lines), "todo.txt": numbered("X %d", lines),
+		"prepare.py": numbered("X = %d", lines), "stats.json": `{"X": 1}`, "scores.csv": "X,Y\n" + numbered("%d,1", lines),
+		"test.jsonl": numbered(`{"prompt": "X%d", "completion": "X"}`, lines), "logo.png": "X", ".cache/a.jsonl": `{"text": "X"}`,
+	}
+	for range r.IntN(4) {
+		name := pick(slices.Sorted(maps.Keys(strays))...)
+		files["d/"+name] = strays[name]
+	}
+	return files, damaged
+}
+
+// A run trains the clean examples, or stops, or has left out less than the share and says so.
+func TestStrayFilesColumnsAndDamageNeverTrainSilently(t *testing.T) {
+	const seeds, n = 120, 100
+	o := Options{Tokenizer: baseTokenizer(t, "")}
+	clean := regexp.MustCompile(`^Q(\d+)A(\d+)<\|endoftext\|>$`)
+	outcomes := map[string]int{}
+	for seed := range uint64(seeds) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			files, damaged := drawDamage(rand.New(rand.NewPCG(seed, 0)), n)
+			var l lines
+			o.Log = l.log
+			d, err := Open(t.Context(), tolerantSettings(t, files), o)
+			if err != nil {
+				outcomes["stopped"]++
+				return
+			}
+			defer d.Close()
+			trained := map[string]bool{}
+			for prompt, reply := range d.Train.Exchanges() {
+				var example []byte
+				for _, id := range slices.Concat(prompt, reply) {
+					example = append(example, d.Tokenizer.TokenBytes(id)...)
+				}
+				if m := clean.FindStringSubmatch(string(example)); m == nil || m[1] != m[2] {
+					t.Fatalf("trained %q of %q", example, slices.Sorted(maps.Keys(files)))
+				}
+				trained[string(example)] = true
+			}
+			if len(trained) != n-damaged || len(trained) < defaultMinKept*n || d.Rows().TotalLeftOut() < damaged ||
+				damaged > 0 && !regexp.MustCompile(`left out|skipp|dropped`).MatchString(l.String()) {
+				t.Fatalf("%d rows of %q are damaged, and %d trained; %v\n%s", damaged, slices.Sorted(maps.Keys(files)), len(trained), d.Rows(), l.String())
+			}
+			outcomes[map[bool]string{true: "all", false: "most"}[damaged == 0]]++
+		})
+	}
+	if min(outcomes["stopped"], outcomes["all"], outcomes["most"]) < seeds/10 {
+		t.Errorf("the outcomes are %v; each should be common", outcomes)
+	}
+}
