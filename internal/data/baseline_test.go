@@ -105,3 +105,11 @@ func TestCountsStayAtTheirMaximum(t *testing.T) {
 		t.Errorf("the count is %d", got)
 	}
 }
+
+func TestTheTokenThatEndsAReplyCountsNoBytes(t *testing.T) {
+	s := rowSettings(t, "a.jsonl", `{"messages": [{"role": "user", "content": "Where?"}, {"role": "assistant", "content": "Pier 7"}]}`+"\n")
+	d, _ := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, turnTemplate+"{{ '<|im_start|>assistant\n' if add_generation_prompt }}")})
+	if got := d.Train.TargetBytes(); got != int64(len("Pier 7")) {
+		t.Errorf("got %d bytes", got)
+	}
+}

@@ -64,6 +64,9 @@ func Resolve(ctx context.Context, r Request) (Result, error) {
 		r.Share = func(_ string, read func() (Reading, error)) (Reading, error) { return read() }
 	}
 	out := Result{Written: r.Config, Open: r.Open}
+	if err := checkUnused(r.Config); err != nil && r.Saved == nil {
+		return out, exit.User(err)
+	}
 	if r.Open.HasChoices() && r.Local != nil {
 		switch read, err := r.Share("defaults", func() (Reading, error) { return r.readDefaults(ctx) }); {
 		case err == nil:
