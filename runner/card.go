@@ -61,15 +61,15 @@ func (r *preparedRank) exportWithCard(dir exportDir, kind modelcard.Kind, t mode
 	return r.storage.export(dir, exporter.WriteModel)
 }
 
-// addTaskToCards completes the cards of a concluded run, whose task was evaluated after the
+// addResultsToCards completes the cards of a concluded run, whose task was evaluated after the
 // export. It returns the exports that changed.
-func addTaskToCards(result Result, warnf warner) (changed []exportDir) {
-	if result.Dir == "" || result.Record == nil || result.Record.Task == nil {
+func addResultsToCards(result Result, warnf warner) (changed []exportDir) {
+	if result.Dir == "" || result.Record == nil || !modelcard.HasResults(result.Record) {
 		return nil
 	}
 	for _, x := range exportsIn(result.Dir) {
-		if err := modelcard.AddTask(filepath.Join(result.Dir, x.name), result.Record); err != nil {
-			warnf("the model card lacks the task's accuracy: %s", oneLine(err))
+		if err := modelcard.AddResults(filepath.Join(result.Dir, x.name), result.Record); err != nil {
+			warnf("the model card lacks the verdict: %s", oneLine(err))
 		} else {
 			changed = append(changed, x)
 		}

@@ -95,7 +95,7 @@ func TestGRPOOutputsLeadWithReward(t *testing.T) {
 	configure := grpoConfigs(t, `train.grpo.rewards=["pattern:.*[a-z].*", json]`, "train.export_best=false", "train.baseline=show")
 	r, out, err := trainWithOutput(t, configure())
 	must(t, err)
-	wantMatch(t, out, `(?s)step 0  held-out reward .*step 1/6  reward 0\.\d+ \(json \S+, pattern \S+\)  length \S+  cut off \d+%  tied \d+%.*held-out reward on 5 prompts: \S+ at step 0, \S+ at step 6`)
+	wantMatch(t, out, `(?s)step 0  held-out reward .*step 1/6  reward 0\.\d+ \(json \S+, pattern \S+\)  length \S+  cut off \d+%  tied \d+%.*held-out reward on 4 prompts: \S+ at step 0, \S+ at step 6`)
 	rec := storedRecord(t, r)
 	_, hasLoss := rec.Figures.HeldOutLoss.Get()
 	if hasLoss || strings.Contains(out, "loss") || rec.Instabilities != nil ||
@@ -109,8 +109,8 @@ func TestGRPOOutputsLeadWithReward(t *testing.T) {
 		}
 	}
 	wantMatch(t, readFile(t, r.Dir, "progress.csv"), "^step,reward,")
-	wantMatch(t, readFile(t, r.Dir, "report.html"), `(?s)The mean reward on 5 held-out prompts went from .*Base · reward .*Tuned \(step 6\) · reward `)
-	wantMatch(t, readFile(t, r.Dir, "model", "README.md"), `(?s)- grpo\n.*num_generations.*- Held-out reward \(greedy replies to 5 prompts\): .* at step 0.*function pattern: `)
+	wantMatch(t, readFile(t, r.Dir, "report.html"), `(?s)The mean reward on 4 held-out prompts went from .*Base · reward .*Tuned \(step 6\) · reward `)
+	wantMatch(t, readFile(t, r.Dir, "model", "README.md"), `(?s)- grpo\n.*num_generations.*- Held-out reward \(greedy replies to 4 prompts\): .* at step 0.*function pattern: `)
 
 	saved, err := checkpoint.Load(t.Context(), filepath.Join(r.Dir, "checkpoint_000006"))
 	must(t, err)
@@ -297,7 +297,7 @@ func TestGRPOBestStepWithNegativeAndMissingRewards(t *testing.T) {
 		output  string
 	}{
 		{"0, None, -1, -2", "1", 4, "highest before training, 0.0000 against -1.0000"},
-		{"None, -2, -1, None", "2", 4, "None for 5 held-out prompts at step 6, so step 4 is exported"},
+		{"None, -2, -1, None", "2", 4, "None for 4 held-out prompts at step 6, so step 4 is exported"},
 		{"None, None, None, None", "1", 6, "step 6  held-out reward none"},
 	} {
 		reward := writeReward(t, t.TempDir(), "return [["+c.rewards+"][step // 2]] * len(line)")

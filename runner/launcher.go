@@ -49,7 +49,7 @@ type coordinator struct {
 
 	exported       bool   // a rank has reported an export to this launcher
 	earlierMetrics []byte // of the run whose checkpoint the attempt loads
-	taskReplies    []byte // the parts of a file so far
+	partialFile    []byte // the parts of a file so far
 
 	mu sync.Mutex // serializes handle: shards are reported in the background
 }
@@ -187,8 +187,8 @@ func (c *coordinator) handle(rank int, e event) error {
 		_ = c.writeRecord() // finish writes it again, with the reserved space
 	case e.Output != nil:
 		return c.collectOutput(e.Output)
-	case e.Replies != nil:
-		c.collectTaskReplies(e.Replies)
+	case e.File != nil:
+		c.collectFile(e.File)
 	case e.Started:
 		return c.startWork()
 	case e.Step != nil:

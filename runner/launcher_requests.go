@@ -11,6 +11,7 @@ import (
 const (
 	requestState   = "state"   // the attempt's savedWork, compressed
 	requestListing = "listing" // the run's fetch.Listing, compressed
+	requestHistory = "history" // the content of history.File, if the resumed run has one
 	requestRestart = "restart" // not empty if a restart from the checkpoint of that step follows this attempt
 	requestVacate  = "vacate"  // empties model/ for the export of that step
 )
@@ -24,6 +25,8 @@ func (c *coordinator) answer(ctx context.Context, request string) ([]byte, error
 	switch name {
 	case requestListing:
 		return c.listing, nil
+	case requestHistory:
+		return c.readHistory(ctx), nil
 	case requestVacate:
 		return nil, c.storage.vacate(context.WithoutCancel(ctx), modelDir, step)
 	case requestRestart:

@@ -174,7 +174,7 @@ func (s *s3Run) close(ctx context.Context, result Result, runErr error) (Result,
 		os.RemoveAll(filepath.Dir(s.dir))
 		return result, runErr
 	}
-	s.staleCards = addTaskToCards(result, s.warnf)
+	s.staleCards = addResultsToCards(result, s.warnf)
 	if s.modelBypassed {
 		_ = os.Rename(filepath.Join(s.dir, modelDir.name), s.cardDir(modelDir)) // ending may not have got it
 	}

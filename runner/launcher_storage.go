@@ -94,7 +94,7 @@ func (dirStorage) flush(context.Context) error { return nil }
 func (dirStorage) vacate(context.Context, exportDir, int) error { return nil }
 
 func (s dirStorage) close(_ context.Context, r Result, err error) (Result, error) {
-	addTaskToCards(r, s.warnf)
+	addResultsToCards(r, s.warnf)
 	return r, err
 }
 

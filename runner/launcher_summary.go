@@ -2,9 +2,11 @@ package runner
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
+	"github.com/gofsdp/gofsdp/internal/eval/verdict"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
 
@@ -18,6 +20,9 @@ func (c *coordinator) printSummary() {
 	fmt.Fprintln(out)
 	if headline := score.HeadlineOf(c.rec); headline != nil {
 		fmt.Fprintln(out, "score:", headline)
+	}
+	if v := verdict.Of(c.rec); v.Kind != verdict.Unknown || v.Next != nil {
+		fmt.Fprintf(out, "verdict: %s\n", strings.TrimSpace(v.String()+". "+v.Advice()))
 	}
 	if c.spec.Cluster || c.location() != c.dir.Path() {
 		return // the exports are named once they are fetched or uploaded

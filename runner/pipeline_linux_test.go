@@ -93,7 +93,7 @@ func TestPipelineRunEqualsOneRank(t *testing.T) {
 		dpo     = []string{"train.objective=dpo", "data.path=pairs.jsonl", "data.share_prefixes=true", "data.sequence_length=32"}
 		replies = []string{"train.sample.held_out=4", "train.sample.prompts=[q1]", "train.sample.tokens=4", "train.task.path=task.jsonl", "train.task.batch=2", "train.task.max_new_tokens=3"}
 		choices = []string{"train.task.path=choices.jsonl"}
-		best    = []string{"train.export_best=true", "train.eval_every=1", "data.holdout=0", "data.validation=unlike.jsonl"}
+		best    = []string{"train.export_best=true", "train.eval_every=1", "data.holdout=0", "data.validation=unlike.jsonl", "data.sequence_length=64"}
 		untied  = []string{`"tie_word_embeddings": true`, `"tie_word_embeddings": false`}
 		experts = []string{`"qwen2"`, `"qwen3_moe", "num_experts": 3, "num_experts_per_tok": 2, "moe_intermediate_size": 16, "norm_topk_prob": true`}
 		hybrid  = []string{`"qwen2"`, `"qwen3_5_text", "full_attention_interval": 2, "linear_conv_kernel_dim": 4, "linear_key_head_dim": 16,
@@ -123,7 +123,7 @@ func TestPipelineRunEqualsOneRank(t *testing.T) {
 			writeFile(t, "pairs.jsonl", pairs)
 			writeFile(t, "task.jsonl", chatRows("a", "the q1", "the q2", "the q33", "q4", "q5"))
 			writeFile(t, "choices.jsonl", strings.Repeat(`{"prompt": "q", "completion": "a", "choices": ["b", "a"]}`+"\n", 5))
-			writeFile(t, "unlike.jsonl", chatRows("zyxwvtsrp", "q20", "q21", "q22")) // its loss rises
+			writeFile(t, "unlike.jsonl", chatRows(strings.Repeat("zyxwvtsrp", 5), "q20", "q21", "q22")) // free text whose loss rises
 			got, want := mustTrain(t, configure(c.work, c.layout)), mustTrain(t, configure(c.work))
 			wantSameResults(t, got, want)
 			step := fmt.Sprint(got.Record.ExportedStep)

@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/history"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/launcher"
@@ -39,6 +40,8 @@ type rank struct {
 	stopping     <-chan struct{} // closed by a stop request
 	route        modelRoute
 	trainedSteps int // set for the export
+
+	resumedHistory *history.Set // of the run whose checkpoint is resumed; nil without one
 }
 
 // runRank is the lifecycle of every rank. Canceling ctx requests a stop, which all

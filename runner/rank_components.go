@@ -46,8 +46,11 @@ func (r *preparedRank) components() []component {
 			save: func(*savedState) {}, restore: func(*checkpoint.Manifest, tensorReader, *train.Resume) {},
 		},
 		{ // the best step, whose weights are a state of the engine
-			save:    func(s *savedState) { s.Best = r.run.Best() },
-			restore: func(m *checkpoint.Manifest, _ tensorReader, to *train.Resume) { to.Best = m.Best },
+			save: func(s *savedState) { s.Best = r.run.Best() },
+			restore: func(m *checkpoint.Manifest, _ tensorReader, to *train.Resume) {
+				to.Best = m.Best
+				to.Extended = slices.ContainsFunc(changesSince(r.cfg, m.Settings), change.ofLength)
+			},
 		},
 		{ // GRPO's rewards, which may reset the best step
 			phase: progress.Evaluation, before: r.evaluateNewRewards, after: r.summarizeRewards,

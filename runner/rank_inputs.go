@@ -19,6 +19,7 @@ import (
 type nodeInputs struct {
 	DataIndex []byte
 	Paths     inputPaths
+	SeenKeys  []string // of the model's history, as far as they match a row
 }
 
 // inputPaths are a run's inputs on one node, by key, with downloads in place of remote names.

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/backend"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
+	"github.com/gofsdp/gofsdp/internal/data/history"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
 	"github.com/gofsdp/gofsdp/internal/planner/autoplan"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -31,7 +32,9 @@ type inputs struct {
 	Rewards                     string    // digest of the files of rewards and tools
 	Checkpoints                 retention // rank 0's decision
 
-	node nodeInputs // not exchanged
+	// These are not exchanged.
+	node    nodeInputs
+	earlier trained.Model // that the run started from
 }
 
 // preparedRank is a rank whose inputs have passed all checks.
@@ -117,6 +120,9 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 			return nil, exit.User(err)
 		}
 		r.rec.EarlierStages = r.earlierStages(run)
+		if warning := modelcard.RuinWarning(r.rec.EarlierStages); warning != "" && r.spec.Resume.Step == 0 {
+			r.logf("warning: %s", warning)
+		}
 	}
 	all, err := r.allGather("inputs", mine)
 	if err != nil {
@@ -131,12 +137,14 @@ func (r *registeredRank) prepare(ctx context.Context) (_ *preparedRank, err erro
 	}
 	if r.start.LocalRank != 0 {
 		work.DataIndex = node.DataIndex
+		work.History.Prompts = history.Of(node.SeenKeys)
+		work.History.HeldOut = work.History.Prompts
 		node.Paths.apply(&work)
 		if run, err = train.Check(ctx, work, layout.env, r.backend.Device.Info(), nil); err != nil {
 			return nil, r.inputError(err)
 		}
 	}
-	modelRecord := trained.NewRecorder(ctx, run)
+	modelRecord := trained.NewRecorder(ctx, run, mine.earlier)
 	if err := run.OpenRewards(ctx, r.logf); err != nil {
 		return nil, r.inputError(err)
 	}
@@ -203,7 +211,11 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, l lay
 	if r.start.Rank != 0 {
 		logf = nil // every node would print the same lines
 	}
-	if run, err = train.Check(ctx, work, l.env, r.backend.Device.Info(), logf); err != nil {
+	var earlier trained.Model
+	if r.cfg.Train.Weights != "fresh" {
+		earlier = trained.Load(ctx, r.cfg.Model, work.Model)
+	}
+	if run, err = r.checkWithHistory(ctx, &work, earlier, l.env, logf); err != nil {
 		return run, in, err
 	}
 	if r.mayHaveAddedPadToken(run) {
@@ -223,8 +235,8 @@ func (r *registeredRank) prepareNode(ctx context.Context, work train.Work, l lay
 			logf("warning: %s", warning)
 		}
 	}
-	in = inputs{Data: run.Data.Fingerprint, Task: run.TaskDigest(), ChatTemplate: chatTemplateDigest(run)}
-	in.node = nodeInputs{DataIndex: run.Data.Index(), Paths: pathsOf(work)}
+	in = inputs{Data: run.Data.Fingerprint, Task: run.TaskDigest(), ChatTemplate: chatTemplateDigest(run), earlier: earlier}
+	in.node = nodeInputs{DataIndex: run.Data.Index(), Paths: pathsOf(work), SeenKeys: history.Format(run.Seen().Keys)}
 	g := work.Train.GRPO
 	in.Rewards, err = pydeps.Digest(reward.Entries(g.Rewards, g.Tools, g.EnvironmentFactory, g.Episode, g.Advantages), g.RewardFiles)
 	if err != nil {

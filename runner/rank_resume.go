@@ -263,7 +263,8 @@ func sameFiles(ctx context.Context, run *train.Run, changes []change, fingerprin
 			b.Set(c.key + "=" + derive.SetSyntax(c.key, c.was))
 		}
 	}
-	d, err := train.Work{Data: was.Data, Train: run.Work.Train}.OpenData(ctx, run.Model.Config, run.Data.Tokenizer, nil)
+	work := train.Work{Data: was.Data, Train: run.Work.Train, History: run.History}
+	d, err := work.OpenData(ctx, run.Model.Config, run.Data.Tokenizer, nil)
 	if err != nil {
 		return false
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/checkpoint"
+	"github.com/gofsdp/gofsdp/internal/eval/verdict"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/losswatch"
 	"github.com/gofsdp/gofsdp/internal/train"
@@ -52,7 +53,7 @@ func (c stabilityCheck) Evaluated(step int, e train.Evaluation) error {
 func (c stabilityCheck) sample(step int, loss float64, examples int, r record.PairRewards) losswatch.Sample {
 	s := losswatch.Sample{Step: step, Loss: loss, Examples: examples}
 	if r.Pairs > 0 {
-		s.Loss = -r.ChosenLogProb / r.ChosenTokens
+		s.Loss, s.Accuracy = -r.ChosenLogProb/r.ChosenTokens, r.Accuracy
 	}
 	if r.Pairs > 0 && c.cfg.Train.HasReferencePass() {
 		s.Reference = (r.Chosen/c.cfg.Train.DPO.Beta - r.ChosenLogProb) / r.ChosenTokens
@@ -84,18 +85,28 @@ func (r *preparedRank) restoreStability(m *checkpoint.Manifest, _ tensorReader, 
 	}
 }
 
-// checkDamage fails the run on rank 0 if an instability affects the export. The files are kept. It is collective.
-func (r *preparedRank) checkDamage(sum train.Summary) error {
-	r.rec.BestStep = sum.Best
-	i, damaged := losswatch.Damage(&r.rec)
-	if !damaged || r.rec.InfrastructureOnly {
-		return nil
+// recordLosses gives the verdict what only the run knows of its losses.
+func (r *preparedRank) recordLosses() {
+	l := record.LossCheck{PairAccuracyBefore: r.losses.StartAccuracy}
+	if r.cfg.Train.Supervised() {
+		l = record.LossCheck{Before: r.losses.Start, Spike: r.losses.Spike(), ClassEntropy: r.run.Data.ClassEntropy()}
+		l.AnswerTokens, l.Guessed = r.run.ShortAnswers()
 	}
+	r.rec.Losses = l
+}
+
+// checkVerdict fails the run on rank 0 if its export is ruined. The files are kept. It is collective.
+func (r *preparedRank) checkVerdict(sum train.Summary) error {
 	if err := r.env.Barrier(); err != nil || r.start.Rank != 0 { // the error must not abort a peer's last collective
 		return err
 	}
-	err := fmt.Errorf("the exported weights are probably damaged, because %s%s", losswatch.Describe(i), text.Remedies(losswatch.Advice(i)...))
-	return exit.WithCause(err, exit.CauseUnstable)
+	sum.Figures(&r.rec, 0, 0)
+	r.recordLosses()
+	v := verdict.Of(&r.rec)
+	if v.Kind != verdict.Ruined {
+		return nil
+	}
+	return exit.WithCause(fmt.Errorf("the exported weights are probably damaged, because %s%s", v.Reason, text.Remedies(v.Next...)), exit.CauseUnstable)
 }
 
 // isNotFinite reports whether a gradient or the held-out loss ended training, as they do on all ranks at once.

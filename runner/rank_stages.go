@@ -75,8 +75,10 @@ func (r *rank) earlierStages(run *train.Run) []record.Stage {
 }
 
 func (c change) beginsStage() bool {
-	return strings.HasPrefix(c.key, "train.") && c.key != "train.steps" && c.key != "train.epochs"
+	return strings.HasPrefix(c.key, "train.") && !c.ofLength()
 }
+
+func (c change) ofLength() bool { return c.key == "train.steps" || c.key == "train.epochs" }
 
 // evaluateNewData applies train.eval_first to a resume whose earlier evaluations were of other data.
 func (r *preparedRank) evaluateNewData(ctx context.Context, _ float64) error {

@@ -28,6 +28,9 @@ func (r *preparedRank) train(ctx context.Context, peakFLOPS float64, saver *save
 		return err
 	}
 	r.start = r.session.Start() // a local session has a directory only now
+	if err := r.sendHistory(); err != nil {
+		return err
+	}
 	r.flight.arm(r.start.Dir)
 	r.printRunSize()
 	r.printf("%s: %s; results in %s\n", r.run.Model.Name, r.run.Outline(), r.storage.location())
@@ -231,7 +234,7 @@ func (r *preparedRank) assess(ctx context.Context, sum train.Summary) error {
 	if err := r.afterExport(ctx, sum); err != nil {
 		return err
 	}
-	if err := r.checkDamage(sum); err != nil {
+	if err := r.checkVerdict(sum); err != nil {
 		return err
 	}
 	if r.rec.InfrastructureOnly {

@@ -123,7 +123,7 @@ func TestResultsDescribeBestStep(t *testing.T) {
 	_, configure := sampleConfigs(t)
 	tuned := filepath.Join(mustTrain(t, configure()).Dir, "model")
 	writeFile(t, "other.jsonl", chatRows("b", "q1", "q2", "q3", "q4", "q5", "q6"))
-	settings := []string{"model=" + tuned, "data.path=other.jsonl", "train.warmup=10", "train.eval_every=1", "train.task.path=held.jsonl", "train.task.before=false"}
+	settings := []string{"model=" + tuned, "data.path=other.jsonl", "train.warmup=20", "train.eval_every=1", "train.task.path=held.jsonl", "train.task.before=false"}
 	last, best := mustTrain(t, configure(settings...)).Record, mustTrain(t, configure(append(settings, "train.export_best=true")...))
 	wantChatReplies(t, filepath.Join(best.Dir, "model"), best.Record.HeldOutSamples, tunedReply)
 	for want, r := range map[string]*record.Run{"b": last, "a": best.Record} {

@@ -19,6 +19,7 @@ func surveyRows(run *train.Run, modelRecord *trained.Recorder) record.Serving {
 	var described record.Run
 	run.Describe(&described)
 	s := serving.Survey(run.Data, run.Work.Data.Tools, described.Data.Serving)
+	s.System, s.Instruction = modelRecord.System, modelRecord.Instruction
 	serving.KeepHiddenTokens(&s, run.Data.Tokenizer, modelRecord.Record())
 	modelRecord.Initial.Replies = serving.Inherit(&s, run.Data, run.Work.Data.Tools, modelRecord.Initial.Replies)
 	return s

@@ -188,7 +188,7 @@ type event struct {
 	Errors     []string           `json:",omitempty"` // the rank's input errors
 	Fault      *fallback.Fault    `json:",omitempty"`
 	Output     *inference.Output  `json:",omitempty"`
-	Replies    *repliesPart       `json:",omitempty"`
+	File       *filePart          `json:",omitempty"`
 	Drafts     *record.Drafts     `json:",omitempty"` // after an inference pass, when a whole Record would erase the Task of an Output
 	Generation *record.Generation `json:",omitempty"` // likewise
 

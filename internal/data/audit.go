@@ -8,6 +8,7 @@ import (
 	"hash"
 	"math"
 
+	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
@@ -93,6 +94,9 @@ func (a *countAudit) finish(r *scanResult) {
 	r.Stats.TrainBytes = r.Stats.TextBytes - r.Stats.HeldOutBytes
 	r.Stats.Skipped, r.Stats.EmptyAnswers = skippedIn(a.corpus.files).count, read.emptyAnswers()
 	r.Stats.countImages(a.corpus.images)
+	if split := a.corpus.split; !split.holdsOutAll() {
+		r.Account.LeaveOut(rowcount.Seen, split.seen.Seen)
+	}
 	a.corpus.split.excluded.addTo(&r.Account)
 }
 

@@ -3,6 +3,7 @@ package data
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -112,6 +113,25 @@ func (c rowClasses) without(used bitset.Set) (lost []string) {
 	}
 	return lost
 }
+
+// entropy is 0 unless most of that many documents have a class.
+func (c rowClasses) entropy(documents int) (nats float64) {
+	rows := 0
+	for _, n := range c.Rows {
+		rows += n
+	}
+	if 4*rows < 3*documents {
+		return 0
+	}
+	for _, n := range c.Rows {
+		share := float64(n) / float64(rows)
+		nats -= share * math.Log(share)
+	}
+	return nats
+}
+
+// ClassEntropy returns the loss per answer, in nats, of guessing by the frequencies of the classes. It is 0 unless the answers are classes.
+func (d *Data) ClassEntropy() float64 { return d.found().ClassEntropy }
 
 // firstClasses shortens a list for a message.
 func firstClasses(all []string) []string {

@@ -175,12 +175,17 @@ func (s *contentSet) sort() {
 	}
 }
 
+// lookupKeys returns the keys of which a set has one if it has c.
+func (c content) lookupKeys() [2]uint64 {
+	return [2]uint64{c.key(0), c.key(cmp.Or(c.system, anySystem))}
+}
+
 func (s *contentSet) has(c content) bool {
-	has := func(key uint64) bool {
+	keys := c.lookupKeys()
+	return slices.ContainsFunc(keys[:], func(key uint64) bool {
 		_, found := slices.BinarySearch(s[key>>54], key)
 		return found
-	}
-	return has(c.key(0)) || has(c.key(cmp.Or(c.system, anySystem)))
+	})
 }
 
 // TaskRows names the rows of a task evaluation.

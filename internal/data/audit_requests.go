@@ -1,6 +1,8 @@
 package data
 
 import (
+	"context"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/data/chat"
@@ -10,10 +12,50 @@ import (
 // Requests describes what a client must send to get the prompts of the training rows.
 func (d *Data) Requests() chat.RequestSummary { return d.found().Requests }
 
+// Instruction returns the lines that nearly all chats of the training split have around their first question.
+func (d *Data) Instruction() rowdecode.Instruction {
+	return instructionOf(d.Requests().Before, d.Requests().After)
+}
+
+// instructionOf returns none for text that data.instruction could not hold.
+func instructionOf(before, after string) rowdecode.Instruction {
+	if i := (rowdecode.Instruction{Before: before, After: after}); i.Check() == nil {
+		return i
+	}
+	return rowdecode.Instruction{}
+}
+
+// SharedInstruction is Data.Instruction for the first rows of s. It is zero if they cannot be read.
+func (s Settings) SharedInstruction(ctx context.Context) rowdecode.Instruction {
+	s = s.forEvaluation()
+	s.BadRows, s.Template.Chat = skipBadRows, false
+	c, err := newCorpus(ctx, s, nil, nil)
+	if err != nil {
+		return rowdecode.Instruction{}
+	}
+	c.ExpectQuestions(true)
+	var messages []string
+	_ = c.each(ctx, func(d *document) error { // whoever reads the rows reports the error
+		d = d.asChat()
+		message := d.Prompt
+		if i := slices.IndexFunc(d.Chat.Messages, func(m chat.Message) bool { return m.Role == chat.User }); i >= 0 {
+			message = d.Chat.Messages[i].Text()
+		}
+		if messages = append(messages, message); len(messages) == systemSample {
+			return errStop
+		}
+		return nil
+	})
+	return instructionOf(chat.SharedLines(messages))
+}
+
 // requestAudit samples the prompts of the training rows.
 type requestAudit struct {
 	decoder *decoder
 	sampler chat.RequestSampler
+
+	texts    int                 // documents of plain text
+	rendered chat.RequestSampler // those of them that are rendered chats
 }
 
 // add takes the prompt of a row's first trained reply to a user.
@@ -27,6 +69,13 @@ func (a *requestAudit) add(d placed) {
 	}
 	if d.Kind == rowdecode.PlainText && d.Tokens != nil { // its format is not the chat template's
 		a.sampler.AddPrompt(opening(d.Text))
+		return
+	}
+	if d.Kind == rowdecode.PlainText {
+		a.texts++
+		if prompt := chat.ChatMLPrompt(d.renderedChat()); prompt != "" {
+			a.rendered.AddPrompt(prompt)
+		}
 		return
 	}
 	c, asked := d.Chat, false
@@ -70,8 +119,11 @@ func (a *requestAudit) summarize(hasChats bool) chat.RequestSummary {
 	if s := a.decoder.settings; s.promptsOnly() {
 		style = chat.Style{Trained: chat.Thinking(s.Thinking)}
 	}
+	if a.sampler.Rows() == 0 && 2*a.rendered.Rows() > a.texts {
+		a.sampler = a.rendered
+	}
 	var template *chat.Template
-	if hasChats {
+	if hasChats || a.sampler.HasRendered() {
 		template, _ = a.decoder.ChatTemplate() // rendering the rows reports the error
 	}
 	return a.sampler.Summarize(template, style)

@@ -33,6 +33,7 @@ func (c cachedScan) splitAndReport(ctx context.Context) error {
 	c.scanned.Stats.MarkedWrong = c.reportColumns()
 	if err == nil && c.refused() == nil {
 		c.split.reportExclusions()
+		c.split.reportSeen()
 		reportHeldOutClasses(c.scanned.heldOutClasses, c.log)
 	}
 	return cmp.Or(err, c.refused())
@@ -97,6 +98,9 @@ func (c cachedScan) fileName(ctx context.Context) (name string, wait time.Durati
 	h := sha256.New()
 	fmt.Fprintf(h, "gofsdp scan\n%s\n%x\n%#v\n%s\n%v %q\n", programIdentity(), c.prefix, s, sources, c.split.threshold, c.Corrections.Names)
 	fmt.Fprintln(h, c.task.heldOut, c.task.rows)
+	if !c.split.history.IsEmpty() {
+		h.Write(c.split.history.Encode())
+	}
 	for _, candidate := range c.replay.candidates {
 		fmt.Fprintln(h, candidate.question)
 	}
@@ -167,7 +171,7 @@ func (c *corpus) collectImagePaths() *[]imageReference {
 // restore is the inverse of record.
 func (c cachedScan) restore(r scanResult) {
 	c.scanned = r
-	c.split.assignment = assignment{held: r.Held, heldDocs: r.HeldDocs, excluded: exclusions{rows: r.Excluded}}
+	c.split.assignment = assignment{held: r.Held, heldDocs: r.HeldDocs, seen: r.Seen, excluded: exclusions{rows: r.Excluded}}
 	c.split.threshold = r.Threshold
 	c.replay.matches = r.ReplayMatches
 	c.Corrections = rowdecode.Corrections{Names: r.Corrections, Salts: r.Salts}

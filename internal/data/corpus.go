@@ -38,7 +38,7 @@ type corpus struct {
 	cacheDir    string      // for scan files; "" keeps none
 	scanFile    string      // the name of the one that has scanned, or ""
 	heldOutRows *scanWriter // during a scan that is being stored
-	checksLeaks bool        // the current pass needs document.hashWords
+	isScanning  bool        // the current pass needs document.hashWords
 
 	images *ImageTable // nil makes a row with an image bad
 	// onImage, if set, sees each image in place of images, and none is opened.

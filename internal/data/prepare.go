@@ -13,6 +13,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/history"
 	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
@@ -68,7 +69,11 @@ type findings struct {
 	ThinkingOn, ThinkingOff int
 	ReplayMatches           bitset.Set // see replayPool
 
-	replay []pack.ReplayPrompt // all that divide may use
+	Seen         SeenRows
+	ClassEntropy float64
+
+	replay  []pack.ReplayPrompt // all that divide may use
+	history []byte              // encoded
 }
 
 func (d *Data) found() *findings { return cmp.Or(d.findings, &findings{}) }
@@ -129,6 +134,7 @@ type Options struct {
 	Index     []byte                           // from Data.Index for the same settings; nil reads the corpus
 	Log       func(format string, args ...any) // receives lines for the user; may be nil
 	Task      TaskRows                         // its files and rows are not trained on
+	History   *history.Set                     // of the model; its rows are not held out. It may be nil
 }
 
 // Open reads, splits and tokenizes the files of s, or finds their tokens in the cache. The caller closes the result.
@@ -144,11 +150,11 @@ func Open(ctx context.Context, s Settings, o Options) (*Data, error) {
 		return nil, err
 	}
 	if len(o.Index) == 0 && len(s.Sources) == 0 {
-		return c.openFiles(ctx, s, o.Tokenizer, o.Task)
+		return c.openFiles(ctx, s, o)
 	} else if len(o.Index) == 0 { // what concerns all sources is worded for data.path
 		log, rename := c.log, strings.NewReplacer("data.path", "data.sources").Replace
 		c.log = func(format string, args ...any) { log("%s", rename(fmt.Sprintf(format, args...))) }
-		d, err := c.openFiles(ctx, s, o.Tokenizer, o.Task)
+		d, err := c.openFiles(ctx, s, o)
 		return d, reword(err, rename)
 	}
 	d, err := c.openIndex(ctx, s, o)
@@ -168,33 +174,42 @@ func PrepareHeldOut(ctx context.Context, s Settings, t *tokenizer.Tokenizer, log
 	}
 	s.Holdout, s.Validation, s.Sources, s.Tokenizer, s.CompletionLength = holdOutAll, nil, nil, TokenizerModel, 0
 	s.Replay, s.Limit = 0, 0
-	d, err := c.openFiles(ctx, s, t, TaskRows{})
+	o := Options{Tokenizer: t}
+	if s.Seen != nil {
+		o.History = s.Seen.History
+	}
+	d, err := c.openFiles(ctx, s, o)
 	if errors.Is(err, errPreference) && isAuto(s.Rows) && s.Loss != lossOnAll {
 		s.Rows = rowdecode.PreferenceRows
-		if pairs, pairsErr := c.openFiles(ctx, s, t, TaskRows{}); !errors.Is(pairsErr, chat.ErrNoPairs) {
+		if pairs, pairsErr := c.openFiles(ctx, s, o); !errors.Is(pairsErr, chat.ErrNoPairs) {
 			d, err = pairs, pairsErr
 		}
 	}
-	if err == nil {
-		d.Train = nil
-	}
-	return d, err
-}
-
-// openFiles loads or trains the tokenizer and prepares the files of s.
-func (c cache) openFiles(ctx context.Context, s Settings, model *tokenizer.Tokenizer, task TaskRows) (*Data, error) {
-	t, err := loadTokenizer(s, model)
-	if err = cmp.Or(s.CheckAnswers(), s.checkPrefill(), err); err != nil {
-		return nil, err
-	}
-	if err := task.checkImages(ctx, s, t); err != nil {
-		return nil, err
-	}
-	var trained string
-	docs, err := newTrainingCorpus(ctx, s, indexTask(ctx, s, task, t, c.log), t, c.log)
 	if err != nil {
 		return nil, err
 	}
+	d.Train = nil
+	if s.Seen != nil {
+		s.Seen.SeenRows = d.Seen()
+	}
+	return d, nil
+}
+
+// openFiles loads or trains the tokenizer and prepares the files of s.
+func (c cache) openFiles(ctx context.Context, s Settings, o Options) (*Data, error) {
+	t, err := loadTokenizer(s, o.Tokenizer)
+	if err = cmp.Or(s.CheckAnswers(), s.checkPrefill(), err); err != nil {
+		return nil, err
+	}
+	if err := o.Task.checkImages(ctx, s, t); err != nil {
+		return nil, err
+	}
+	var trained string
+	docs, err := newTrainingCorpus(ctx, s, indexTask(ctx, s, o.Task, t, c.log), t, c.log)
+	if err != nil {
+		return nil, err
+	}
+	docs.split.history = o.History
 	if s.Holdout != holdOutAll {
 		docs.enforce(s.Allows)
 		docs.split.protect(docs.task.contents())
@@ -268,7 +283,8 @@ func (c cache) prepare(ctx context.Context, docs *corpus, e documentEncoder, fin
 	if d.findings.replay, err = docs.replay.choose(docs.settings, c.log); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
-	d.findings.Requests = docs.scanned.Requests
+	d.findings.Requests, d.findings.ClassEntropy = docs.scanned.Requests, docs.scanned.Classes.entropy(docs.scanned.Stats.Documents)
+	d.findings.Seen, d.findings.history = docs.scanned.Seen, docs.scanned.History
 	d.findings.Rejected, d.findings.SkippedImages = b.notes.Rejected, b.notes.SkippedImages
 	d.findings.ScanFile = docs.scanFile
 	d.findings.Excluded, d.findings.Rows = docs.split.excluded.rows, docs.scanned.Account
@@ -369,7 +385,8 @@ var errNoReplies = errors.New("data.path: there is no text to predict: no row ha
 func (d *Data) checkTargets(docs *corpus, o pack.Omissions) error {
 	evalOnly := docs.split.holdsOutAll()
 	noTraining := !evalOnly && d.Train.Tokens() == int64(d.Train.Documents())
-	noHeldOut := (docs.split.heldDocs > 0 || len(docs.settings.Validation) > 0) && d.HeldOut.TargetBytes() == 0
+	noHeldOut := (docs.split.heldDocs > 0 || len(docs.settings.Validation) > 0) && d.HeldOut.TargetBytes() == 0 &&
+		(evalOnly || docs.split.seen.Seen == 0)
 	switch {
 	case !noTraining && !noHeldOut:
 		return nil

@@ -22,7 +22,8 @@ import (
 // render and tokenize batches of them, and the caller's goroutine writes those in order.
 type promptReader struct {
 	*corpus
-	fixed       wording
+	prompts     promptHasher
+	fixed       wording // of a stored split
 	tokenizer   *tokenizer.Tokenizer
 	fileNumbers map[*file]int
 
@@ -94,7 +95,10 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 	if err := r.drawSamples(ctx); err != nil {
 		return err
 	}
-	r.fixed = r.split.findWording(ctx)
+	r.prompts = r.split.newPromptHasher(ctx)
+	if r.settings.hasStoredSplit() {
+		r.fixed = r.split.findStoredWording(ctx)
+	}
 	references := r.collectImagePaths()
 	err := r.renderAll(ctx, func(p *pendingPrompt) error {
 		err := r.store(p, out)
@@ -201,6 +205,7 @@ func (r *promptReader) renderBatch(x *promptBatch) {
 // render gives a row the prompt that generate --input gives it, and encodes its record.
 func (r *promptReader) render(p *pendingPrompt) {
 	d, s := &p.document, &r.decoderOf(p.file.source).settings
+	id := r.prompts.identify(d)
 	p.question, p.err = QuestionReader{TrainedThinking: s.Thinking}.question(r.corpus, d, r.tokenizer)
 	if p.err != nil {
 		return
@@ -222,6 +227,9 @@ func (r *promptReader) render(p *pendingPrompt) {
 	split := words
 	if s.Environment {
 		words = wordHash{}.with(gjson.Get(q.Row, "@ugly").Raw).sum
+		id = promptID{} // equal prompts are different tasks
+	} else if !s.hasStoredSplit() {
+		split, images = cmp.Or(id.splitKey, words), wordHash{}
 	} else if bare := r.fixed.remove(d); bare != d {
 		split = bare.promptWords(q.Chat)
 	}
@@ -230,6 +238,7 @@ func (r *promptReader) render(p *pendingPrompt) {
 		Chat: q.Chat, HasReasoning: q.HasReasoning,
 		PromptIDs: q.PromptIDs, Where: q.Where, Row: q.Row, Prompt: q.Prompt, Reply: q.Reply, Input: d.promptInput(*q, *s),
 		Answer: q.Answer, UserText: q.UserText, ToolCalls: q.ToolCalls, Tools: q.Tools, Turns: encodeTurns(d.turns),
+		Trained: encodeContents(id.trained), Scored: encodeContents(id.scored),
 	}
 	for _, image := range q.Images {
 		row.ImageIDs = append(row.ImageIDs, image.FirstID)

@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/history"
 	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/promptfile"
 	"github.com/gofsdp/gofsdp/internal/data/splitmix"
@@ -35,15 +36,18 @@ type promptSet struct {
 	known   *findings // of the process that made the index; nil in that process
 
 	heldOutWords map[*Prompt]uint64 // promptRow.words, which outlasts rows
+	trained      history.Set
 }
 
 type promptRow struct {
 	*Prompt
 	file   *promptFileInfo
 	words  uint64  // hash of the prompt, regardless of white space and the chat template; with an environment, of the row
-	split  uint64  // words without the wording
+	split  uint64  // see promptID.splitKey
 	images uint64  // hash of its images, or 0
 	draw   float64 // a function of the images, or else of split; see turn.splitKey
+
+	trained, scored string // see promptfile.Row
 }
 
 // preparePrompts is cache.prepare for Settings.ForPrompts.
@@ -99,6 +103,7 @@ func (c cache) preparePrompts(ctx context.Context, docs *corpus, t *tokenizer.To
 	d.summarizePrompts(ctx, stops)
 	r.dropHeldOutCopies(d)
 	d.findings.Excluded, d.findings.Rows = r.split.excluded.rows, r.scanned.Account
+	d.findings.Seen, d.findings.history = r.split.seen, r.trained.Encode()
 	d.Stats.Cached, d.Stats.ScanTime = cached, time.Since(began)
 	return d, nil
 }
@@ -114,6 +119,8 @@ func (c cache) openPromptIndex(ctx context.Context, s Settings, t *tokenizer.Tok
 		return nil, err
 	}
 	r := &promptSet{corpus: emptyCorpus(decoder, nil), stored: stored, known: x.Findings}
+	r.split.history = new(history.Set)
+	r.split.history.Add(x.Findings.Seen.Keys...)
 	d, err := r.open(t)
 	if err != nil {
 		return nil, err
@@ -164,7 +171,7 @@ func (r *promptSet) load() error {
 		prompts = append(prompts, r.newPrompt(stored))
 		row := promptRow{
 			Prompt: &prompts[len(prompts)-1], file: &notes.Files[stored.File],
-			words: stored.WordHash, split: stored.SplitHash, images: stored.ImageHash,
+			words: stored.WordHash, split: stored.SplitHash, images: stored.ImageHash, trained: stored.Trained, scored: stored.Scored,
 		}
 		if s.Environment { // even equal rows are different tasks if reset draws one
 			copies[stored.WordHash]++
@@ -336,13 +343,18 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 	held := map[uint64]bool{}
 	r.heldOutWords = map[*Prompt]uint64{}
 	for _, row := range r.rows {
-		if r.split.holdsOutPrompt(row) {
+		if !r.split.holdsOutPrompt(row) {
+			continue
+		}
+		p.Longest = max(p.Longest, len(row.PromptIDs))
+		held[row.words] = true
+		if !r.split.seen.check(r.split.history, decodeContents(row.scored), func() string { return strings.Clone(row.Where) }) {
 			p.HeldOut = append(p.HeldOut, row.Prompt)
-			p.Longest = max(p.Longest, len(row.PromptIDs))
-			held[row.words] = true
 			r.heldOutWords[row.Prompt] = row.words
 		}
 	}
+	r.split.reportSeen()
+	r.scanned.Account.LeaveOut(rowcount.Seen, r.split.seen.Seen)
 	var overlap []string
 	p.Train = make([]*Prompt, 0, len(r.rows)-len(p.HeldOut))
 	for _, row := range r.rows {
@@ -354,6 +366,9 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 			continue
 		}
 		r.scanned.Account.Trained++
+		if r.known == nil {
+			addToHistory(&r.trained, decodeContents(row.trained))
+		}
 		copies := 1
 		if source := row.file.Source; source >= 0 {
 			copies = max(r.settings.Sources[source].Repeat, 1)
@@ -368,7 +383,7 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 		return nil, errors.New("data.validation: has every prompt of data.path, which leaves nothing to train on")
 	case len(p.Train) == 0:
 		return nil, fmt.Errorf("data.path: there is no usable prompt in %s", strings.Join(r.settings.TrainingPaths(), " "))
-	case p.HeldOut == nil && len(r.settings.Validation) > 0:
+	case len(held) == 0 && len(r.settings.Validation) > 0:
 		return nil, errors.New("data.validation: the files have no usable prompt")
 	case r.settings.Thinking != "" && len(notes.RunModes)+len(notes.RowModes) == 0:
 		return nil, errors.New("train.grpo.enable_thinking: needs chats, and a chat template with that switch; remove the key")

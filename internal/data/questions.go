@@ -109,6 +109,10 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 		}
 		c.ExpectQuestions(r.Unanswered)
 		c.readsChoices, c.images = r.Scored && !c.Templates.ListsOptions(), r.Images
+		var prompts promptHasher
+		if s.Seen != nil {
+			s.Seen.SeenRows, prompts = SeenRows{}, c.split.newPromptHasher(ctx)
+		}
 		if yieldsBadRows {
 			c.onBadRow = func(row rows.Row, err error) bool {
 				bad, _ := errors.AsType[*rows.BadRowError](err)
@@ -118,6 +122,9 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 		var probe skipProbe
 		stopped := false // by the caller
 		err = c.each(ctx, func(d *document) error {
+			if s.Seen.skips(prompts, d) {
+				return nil
+			}
 			_, choices := c.Cells.Find("choices")
 			r.hasChoices = c.readsChoices && !chat.IsEmpty(choices)
 			for q, err := range r.questions(c, d, t) {
@@ -151,6 +158,9 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 		err = cmp.Or(probe.err(), err)
 		if bad, ok := errors.AsType[skippableError](err); ok && r.Scored {
 			err = fmt.Errorf("%w (correct or remove the row: a task skips none, because that would change its score)", bad.cause)
+		}
+		if f := s.Seen; err == nil && f != nil && !f.Keep && f.Seen > 0 && f.Seen == f.Rows {
+			err = ErrAllSeen
 		}
 		if err == nil {
 			err = c.columnReport().checkUnreadVideos()

@@ -112,7 +112,7 @@ func (q *decodeQueue) flush(keep int) bool {
 	if b := q.filling; b != nil {
 		b.decoder.Corrections = p.Corrections
 		b.decoder.ChatsSeen = p.ChatsSeen
-		go b.decode(q.file, *p.layout, p.checksLeaks)
+		go b.decode(q.file, *p.layout, p.isScanning)
 		q.started = append(q.started, b)
 		q.bytes += b.bytes
 		q.filling = nil

@@ -125,8 +125,8 @@ func (a *tokenizerAudit) add(t *tokenizer.Tokenizer, row *rowdecode.Tokens) {
 }
 
 func (a tokenizerAudit) report(path string, r *reporter) {
-	if a.endless > 0 && a.stopped == 0 {
-		r.gate(AllowTemplateMismatch)("warning: the labels of %s train no token that ends a reply, so the model will not learn to stop; "+
+	if a.endless > a.stopped {
+		r.gate(AllowTemplateMismatch)("warning: most labels of %s train no token that ends a reply, so the model will not learn to stop; "+
 			"give each reply's end token its own id as the label", path)
 	}
 	if 20*a.foreign > a.tokens {

@@ -33,6 +33,8 @@ type scanResult struct {
 
 	Requests       chat.RequestSummary
 	ReplayMatches  bitset.Set // see replayPool
+	History        []byte     // see Data.History
+	Seen           SeenRows
 	Classes        rowClasses
 	heldOutClasses []string // see classAudit
 
@@ -63,7 +65,10 @@ func newAudits(c *corpus, of digestOf) []audit {
 		replayAudit{&c.replay, c.task},
 		&classAudit{corpus: c, classes: map[string]*classRows{}},
 	}
-	if c.checksLeaks {
+	if !c.split.holdsOutAll() {
+		audits = append(audits, &historyAudit{})
+	}
+	if c.split.canLeak() {
 		audits = append(audits, &leakAudit{task: c.task})
 	}
 	if c.heldOutRows != nil {
@@ -78,8 +83,8 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 	if err := c.drawSamples(ctx); err != nil {
 		return err
 	}
-	c.scanned, c.checksLeaks = scanResult{}, c.split.canLeak()
-	defer func() { c.checksLeaks = false }()
+	c.scanned, c.isScanning = scanResult{}, true
+	defer func() { c.isScanning = false }()
 	pieces, audits, meter := newPieceAudit(c), newAudits(c, of), newMeter(ctx, "read", 0, c.log)
 	c.split.start(ctx)
 	err := c.each(ctx, func(piece *document) error {
@@ -100,6 +105,7 @@ func (c *corpus) scan(ctx context.Context, of digestOf) error {
 		return err
 	}
 	pieces.finish(&c.scanned)
+	c.scanned.Seen = c.split.seen
 	for _, a := range audits {
 		a.finish(&c.scanned)
 	}

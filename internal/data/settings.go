@@ -30,8 +30,10 @@ const (
 	TokenizerTrain = "train"
 	// HoldoutByPrompt is the value of Settings.HoldoutBy that keeps equal prompts in one split.
 	HoldoutByPrompt = "prompt"
-	// HoldoutHashFull is the value of Settings.HoldoutHash with which the wording of the prompts changes the split.
-	HoldoutHashFull = "full"
+	// The values of Settings.HoldoutHash that stored runs have. Each objective had its own key then, and with
+	// HoldoutHashFull the wording of the prompts changed it.
+	HoldoutHashFull  = "full"
+	HoldoutHashInput = "input"
 )
 
 // The values of ChatRendering, Loss, LongRows and BadRows other than their defaults.
@@ -69,8 +71,8 @@ type Settings struct {
 	Limit          int                `yaml:"limit" default:"0" min:"0" help:"Read a random sample of this many rows of path, seeded by seed; 0 reads all."`
 	MinKept        float64            `yaml:"min_kept" default:"0.95" help:"Stop if less than this share of the rows, or of the bytes in a directory's files with rows, is used, or if a class of answers is lost. Bad, long and unanswered rows count as lost; a test split and a limit do not. 0 disables the check."`
 	Holdout        float64            `yaml:"holdout" default:"0.02" help:"Fraction of the documents held out for validation, below 1; 0 trains without validation."`
-	HoldoutBy      string             `yaml:"holdout_by" default:"row" enum:"row,prompt" help:"What holdout draws: row keeps only identical rows in one split, and prompt all rows with the same prompt or, if it has images, with the same images. Preference pairs and GRPO's rows are always split by prompt."`
-	HoldoutHash    string             `yaml:"holdout_hash" default:"input" enum:"input,full" help:"Text that decides whether a row is held out. input leaves out a shared system prompt, the instruction and the fixed text of template.prompt, so runs that differ in those hold out the same rows; full includes them."`
+	HoldoutBy      string             `yaml:"holdout_by" default:"row" enum:"row,prompt" help:"What holdout keeps in one split: prompt all rows with the same prompt or, if it has images, with the same images, and row only identical rows. They differ only for prompts that repeat. Preference pairs and GRPO's rows are always split by prompt."`
+	HoldoutHash    string             `yaml:"holdout_hash" default:"prompt" enum:"prompt,input,full" help:"Stored state, which you need not set: the rule by which the run drew its held-out rows. A resumed run keeps its own; input and full are those of releases up to v0.13."`
 	Seed           int64              `yaml:"seed" default:"0" help:"Seed for the held-out split and for shuffling."`
 	SequenceLength int                `yaml:"sequence_length" default:"512" min:"2" help:"Tokens per packed sequence."`
 
@@ -108,6 +110,8 @@ type Settings struct {
 	PromptLength int `yaml:"-" json:"-"`
 	// ReplayKeys is set for a resumed run. It limits replay to the prompts, by ReplayPrompt.Key, to which the checkpoint has replies.
 	ReplayKeys []string `yaml:"-" json:"-"`
+	// Seen, if not nil, applies to a QuestionReader and to PrepareHeldOut.
+	Seen *SeenFilter `yaml:"-" json:"-"`
 }
 
 // ForPrompts returns a copy of s that reads the rows as prompts, into Data.Prompts. Each must leave
@@ -142,6 +146,11 @@ func (s Settings) checkPrefill() error {
 		return errors.New("data.assistant_prefill: applies only to prompts (train.objective: grpo); remove the key")
 	}
 	return nil
+}
+
+// hasStoredSplit reports whether the rows are split as in a run of an earlier release.
+func (s Settings) hasStoredSplit() bool {
+	return s.HoldoutHash == HoldoutHashFull || s.HoldoutHash == HoldoutHashInput
 }
 
 func (s Settings) namesMediaColumn() bool { return s.Images.Column != "" || s.Videos.Column != "" }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/bitset"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/history"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
@@ -21,22 +22,24 @@ const holdOutAll = 1
 // and duplicates stay together.
 type split struct {
 	corpus      *corpus
-	threshold   float64     // rows that draw a lower number are held out
-	evaluated   *contentSet // the validation and task rows that training must not repeat; may be nil
-	splitsItems bool        // the dataset is one row, so its items do not stay together
+	threshold   float64      // rows that draw a lower number are held out
+	evaluated   *contentSet  // the validation and task rows that training must not repeat; may be nil
+	history     *history.Set // of the model; rows with its prompts are not held out
+	splitsItems bool         // the dataset is one row, so its items do not stay together
 	assignment
 }
 
 // assignment is the part of a split that each scan computes again.
 type assignment struct {
-	documents, heldDocs int
+	documents, heldDocs int // heldDocs includes the seen ones, so that a history changes no other row's place
+	seen                SeenRows
 	held                bitset.Set
 	excluded            exclusions
 	lowest              float64 // smallest draw of a document that is not empty
 	keys                splitKeys
 
 	bytes int64    // of the current document's pieces so far
-	text  wordHash // likewise, if the scan checks leaks
+	text  wordHash // likewise
 }
 
 // placed is the last piece of a document, with its place in the split.
@@ -44,7 +47,8 @@ type placed struct {
 	*document
 	index          int    // among the documents of the corpus
 	bytes          int64  // of all pieces
-	words          uint64 // hash of all pieces of plain text, if the scan checks leaks
+	words          uint64 // hash of all pieces of plain text
+	prompt         promptID
 	held, excluded bool
 }
 
@@ -80,7 +84,7 @@ func (s *split) start(ctx context.Context) {
 func (s *split) add(piece *document) placed {
 	s.bytes += piece.Size()
 	d := placed{document: piece, index: s.documents, bytes: s.bytes, words: piece.hashedWords}
-	if d.Kind == rowdecode.PlainText && d.words == 0 && s.corpus.checksLeaks {
+	if d.Kind == rowdecode.PlainText && d.words == 0 {
 		s.text.write(d.Text)
 		d.words = s.text.with("").sum
 	}
@@ -89,7 +93,8 @@ func (s *split) add(piece *document) placed {
 	}
 	s.documents++
 	s.bytes, s.text = 0, wordHash{}
-	draw, source := s.draw(s.keys.next(piece)), d.file.source
+	d.prompt = s.keys.prompts.identify(piece)
+	draw, source := s.draw(s.keys.next(piece, d.prompt)), d.file.source
 	if !d.file.validation {
 		flaws := d.flaws
 		flaws.otherSplit = flaws.otherSplit && s.corpus.decoderOf(source).mixesSplits
@@ -99,12 +104,18 @@ func (s *split) add(piece *document) placed {
 		s.lowest = min(s.lowest, draw)
 	}
 	d.held = !d.excluded && (draw < s.threshold && (source == nil || !source.keepsRows) || d.tail || d.file.validation)
-	if d.held {
-		s.held.Add(d.index)
-		s.heldDocs++
-	}
 	if source != nil {
 		source.scanned.add(d)
+	}
+	if !d.held {
+		return d
+	}
+	s.heldDocs++
+	if _, scored := d.historyContents(); s.seen.check(s.history, scored, piece.where) && !s.holdsOutAll() {
+		d.held, d.excluded = false, true
+		s.excluded.rows.Add(d.index)
+	} else {
+		s.held.Add(d.index)
 	}
 	return d
 }
@@ -214,7 +225,7 @@ func (s *split) choosePrompts(all []promptRow) {
 	for _, row := range all {
 		counts[row.images]++
 	}
-	common := imageref.Common(counts, len(all))
+	common := imageref.Common(counts, len(all)) // only a stored split has the images apart
 	lowest, highest := 1.0, 0.0
 	for i := range all {
 		row := &all[i]

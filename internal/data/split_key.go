@@ -13,16 +13,26 @@ import (
 
 const commonImageCorrection = "rows about an image that nearly all rows have are split by their text"
 
-// splitKeys gives each document of a scan the key from which it draws: a hash of its contents or its prompt, without the wording.
+// maxTrackedPrompts bounds the memory of a split by row. Later prompts stay together.
+const maxTrackedPrompts = 1 << 21
+
+// splitKeys gives each document of a scan the key from which it draws: that of its prompt, or else a hash of its contents.
 type splitKeys struct {
-	fixed      wording
-	common     openings // nil unless prompts are the keys
-	keepsItems bool     // the items of a row get the key of its first
-	laterItems int      // documents that got such a key
+	prompts    promptHasher
+	firstRows  map[uint64]uint64 // in a split by row, the hash of the first row with each prompt; otherwise nil
+	stored     *storedKeys       // replaces both
+	keepsItems bool              // the items of a row get the key of its first
+	laterItems int               // documents that got such a key
 
 	previous    rows.Row
 	previousKey uint64
 	buf         []byte
+}
+
+// storedKeys is the rule of Settings.hasStoredSplit.
+type storedKeys struct {
+	fixed  wording
+	common openings // nil unless prompts are the keys
 }
 
 // byPrompt reports whether Settings.HoldoutBy changes the split. Preference pairs are always
@@ -33,28 +43,62 @@ func (s *split) byPrompt() bool {
 
 // findKeys reads the first rows, to learn what most of them share.
 func (s *split) findKeys(ctx context.Context) splitKeys {
-	k := splitKeys{keepsItems: !s.splitsItems}
-	if s.threshold > 0 {
-		k.fixed = s.findWording(ctx)
-	}
-	if s.byPrompt() || s.corpus.settings.hasPairs() && s.corpus.images != nil && s.isDrawn() {
-		k.common = s.findOpenings(ctx, k.fixed)
+	k := splitKeys{prompts: s.newPromptHasher(ctx), keepsItems: !s.splitsItems}
+	switch settings := s.corpus.settings; {
+	case settings.hasStoredSplit():
+		k.stored = &storedKeys{}
+		if s.threshold > 0 {
+			k.stored.fixed = s.findStoredWording(ctx)
+		}
+		if s.byPrompt() || settings.hasPairs() && s.corpus.images != nil && s.isDrawn() {
+			var sharesImage bool
+			if k.stored.common, sharesImage = s.findOpenings(ctx, k.stored.fixed.remove); sharesImage {
+				s.corpus.Correct(commonImageCorrection)
+			}
+		}
+	case s.isDrawn() && !s.byPrompt() && !settings.hasPairs():
+		k.firstRows = map[uint64]uint64{}
 	}
 	return k
 }
 
-// next takes the documents in order.
-func (k *splitKeys) next(d *document) uint64 {
-	bare := k.fixed.remove(d)
-	if bare != d {
+// rowKey hashes the contents of d without the wording.
+func (k *splitKeys) rowKey(d *document, fixed wording) (key uint64, bare *document) {
+	if bare = fixed.remove(d); bare != d {
 		k.buf = bare.hashRow(k.buf)
 	}
-	key := bare.splitKey
-	if k.common != nil && (d.Rejected == nil || k.common.hasImages(bare.lastTurn())) {
-		if prompt, ok := k.common.promptKey(bare); ok {
-			key = prompt
+	return bare.splitKey, bare
+}
+
+// keyOf is next for a document alone. In a split by row, the first row of each prompt draws as in a
+// split by prompt, so that a repeated prompt moves no other row.
+func (k *splitKeys) keyOf(d *document, id promptID) uint64 {
+	if old := k.stored; old != nil {
+		key, bare := k.rowKey(d, old.fixed)
+		if old.common != nil && (d.Rejected == nil || old.common.hasImages(bare.lastTurn())) {
+			if prompt, ok := old.common.keyOf(bare.turnList()); ok {
+				return prompt
+			}
 		}
+		return key
 	}
+	if id.splitKey != 0 && k.firstRows == nil {
+		return id.splitKey
+	}
+	key, _ := k.rowKey(d, k.prompts.fixed)
+	first, repeats := k.firstRows[id.splitKey]
+	if id.splitKey == 0 || repeats && first != key {
+		return key
+	}
+	if len(k.firstRows) < maxTrackedPrompts {
+		k.firstRows[id.splitKey] = key
+	}
+	return id.splitKey
+}
+
+// next takes the documents in order.
+func (k *splitKeys) next(d *document, id promptID) uint64 {
+	key := k.keyOf(d, id)
 	if k.keepsItems && d.Row.IsItem() && rows.AreSiblings(d.Row.Where(), k.previous.Where()) {
 		key = k.previousKey
 		k.laterItems++
@@ -72,13 +116,16 @@ func (o openings) hasImages(t turn) bool { return t.images != 0 && o[content{t.i
 // openingSample is the number of rows in which openings are looked for.
 const openingSample = 1000
 
-// findOpenings ignores errors, which the next full pass reports.
-func (s *split) findOpenings(ctx context.Context, fixed wording) openings {
+// findOpenings looks at the rows as bare returns them. It ignores errors, which the next full pass reports.
+func (s *split) findOpenings(ctx context.Context, bare func(*document) *document) (_ openings, sharesImage bool) {
 	counts := map[content]int{}
 	images := map[uint64]int{}
 	rows := 0
 	_ = s.corpus.each(ctx, func(d *document) error {
-		turns := slices.Collect(fixed.remove(d).turns)
+		if rows == 0 && d.Kind == rowdecode.PlainText && s.corpus.sources == nil && d.renderedChat() == "" {
+			return errStop // no row has a prompt
+		}
+		turns := bare(d).turnList()
 		for _, t := range turns[:max(len(turns)-1, 0)] {
 			counts[t.question()]++
 		}
@@ -96,24 +143,28 @@ func (s *split) findOpenings(ctx context.Context, fixed wording) openings {
 			found[prompt] = true
 		}
 	}
-	if key := imageref.Common(images, rows); key != 0 {
+	key := imageref.Common(images, rows)
+	if key != 0 {
 		found[content{key, anySystem}] = true
-		s.corpus.Correct(commonImageCorrection)
 	}
-	return found
+	return found, key != 0
 }
 
-// promptKey returns the hash that assigns a row to a split: that of the prompt of its first trained reply.
-// It skips openings such as a common greeting, which would give most rows the same key. Later prompts need
-// no key, because each contains the first.
-// ok is false for a row without a prompt.
-func (o openings) promptKey(d *document) (key uint64, ok bool) {
-	var t turn
-	for t = range d.turns {
-		if t.prompt != 0 && !o[t.question()] {
-			break
-		}
+// firstOwnTurn skips openings such as a common greeting. It returns the last turn if all are openings.
+func (o openings) firstOwnTurn(turns []turn) int {
+	if i := slices.IndexFunc(turns, func(t turn) bool { return t.prompt != 0 && !o[t.question()] }); i >= 0 {
+		return i
 	}
+	return len(turns) - 1
+}
+
+// keyOf returns the hash that assigns a row to a split: that of the prompt of its firstOwnTurn. Later
+// prompts need no key, because each contains the first. ok is false for a row without a prompt.
+func (o openings) keyOf(turns []turn) (key uint64, ok bool) {
+	if len(turns) == 0 {
+		return 0, false
+	}
+	t := turns[o.firstOwnTurn(turns)]
 	if o.hasImages(t) {
 		t.images = 0
 	}
@@ -146,10 +197,9 @@ func (d *Data) CountPrompts(ctx context.Context) (rows, distinct int, err error)
 		return 0, 0, err
 	}
 	var keys []uint64
-	fixed := c.split.findWording(ctx)
-	common := c.split.findOpenings(ctx, fixed)
+	prompts := c.split.newPromptHasher(ctx)
 	err = c.each(ctx, func(doc *document) error {
-		if key, ok := common.promptKey(fixed.remove(doc)); ok && !doc.file.validation {
+		if key := prompts.identify(doc).splitKey; key != 0 && !doc.file.validation {
 			keys = append(keys, key)
 		}
 		return nil
@@ -168,12 +218,17 @@ type wording struct {
 // systemSample is the number of chats in which a shared system prompt is looked for.
 const systemSample = 100
 
-// findWording returns none if nothing is drawn, or for HoldoutHashFull. It ignores errors, which the next full pass reports.
-func (s *split) findWording(ctx context.Context) (w wording) {
-	all := s.corpus.settings
-	if all.HoldoutHash == HoldoutHashFull || len(all.Validation) > 0 || all.Holdout == holdOutAll {
-		return w
+// findStoredWording is findWording for Settings.hasStoredSplit.
+func (s *split) findStoredWording(ctx context.Context) wording {
+	if all := s.corpus.settings; all.HoldoutHash == HoldoutHashFull || len(all.Validation) > 0 || all.Holdout == holdOutAll {
+		return wording{}
 	}
+	return s.findWording(ctx, func(d *document) *document { return d })
+}
+
+// findWording looks at the rows as view returns them. It ignores errors, which the next full pass reports.
+func (s *split) findWording(ctx context.Context, view func(*document) *document) (w wording) {
+	all := s.corpus.settings
 	for i := range max(len(all.Sources), 1) {
 		own := all
 		if len(all.Sources) > 0 {
@@ -187,7 +242,7 @@ func (s *split) findWording(ctx context.Context) (w wording) {
 	// A later stage inherits the rows' own system prompt as data.system, and must still split them as this run does.
 	counts, chats := map[string]int{}, 0
 	_ = s.corpus.each(ctx, func(d *document) error {
-		if d.Kind != rowdecode.Conversation || chats == systemSample {
+		if d = view(d); d.Kind != rowdecode.Conversation || chats == systemSample {
 			return errStop
 		}
 		chats++

@@ -64,6 +64,8 @@ func TestSplitIgnoresWording(t *testing.T) {
 				t.Errorf("%s, %s: held out %q, want %q", mode, name, got, want)
 			}
 		}
+		s.HoldoutHash = HoldoutHashInput
+		want = heldOutRows(t, s, o)
 		s.HoldoutHash = HoldoutHashFull
 		if got := heldOutRows(t, s, o); !slices.Equal(got, want) {
 			t.Errorf("%s: the full hash of rows without wording holds out %q, want %q", mode, got, want)

@@ -35,7 +35,7 @@ func checkpointCard(
 		o.warnOfLicense(err)
 	}
 	export := modelcard.Export{Kind: kind, Model: x, Rounding: m.Rounding(), ReadFile: filesIn(ctx, dir), Prompts: o.prompts}
-	return modelcard.Files(export, base, modelcard.Describe(m.CardSettings(), rec))
+	return o.warnOfRuin(modelcard.Files(export, base, modelcard.Describe(m.CardSettings(), rec)))
 }
 
 // filesIn returns a reader of the files of a checkpoint or an adapter, which gives nil for an absent one.
@@ -138,7 +138,7 @@ func adapterCard(
 	export := modelcard.Export{
 		Kind: o.adapterKind(), Model: x, Rounding: floats.Rounding{Merged: true}, ReadFile: filesIn(ctx, f.Dir), Prompts: o.prompts,
 	}
-	return modelcard.Files(export, base, training)
+	return o.warnOfRuin(modelcard.Files(export, base, training))
 }
 
 // exportedTraining describes the export of a finished run, for which an earlier release wrote
@@ -151,6 +151,14 @@ func exportedTraining(ctx context.Context, run string) modelcard.Training {
 		}
 	}
 	return modelcard.Training{}
+}
+
+// warnOfRuin returns the files of an export, after it has repeated what their card says against the weights.
+func (o Options) warnOfRuin(files map[string][]byte) map[string][]byte {
+	if warning := modelcard.RuinWarningIn(files); warning != "" {
+		o.Log("warning: %s", warning)
+	}
+	return files
 }
 
 func (o Options) warnOfLicense(err error) {

@@ -47,5 +47,6 @@ func convertModel(ctx context.Context, dir, out string, o Options) error {
 	if x.Extra, err = modelcard.ConvertedFiles(dir, dtype == safetensors.BF16, o.prompts); err != nil {
 		return err
 	}
+	o.warnOfRuin(x.Extra)
 	return checkpoint.WriteModel(ctx, out, x)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/history"
 	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -63,6 +64,12 @@ func (j Job) heldOutWork(ctx context.Context, in trained.Input) (train.Work, err
 	}
 	w := train.Work{Data: in.Trained.Run.Data, Train: in.Trained.Run.Train}
 	w.Train.Task = heldOutSettings(w.Train.Task, j.Config.Train.Task, in)
+	if h := in.Trained.Data.History; h != nil {
+		w.History.HeldOut = history.Of(h.Keys)
+		if err := j.checkMissingHistory(h.Missing); err != nil {
+			return w, err
+		}
+	}
 	// The model's files have the tokenizer and the chat template of training, and replay only adds training rows.
 	w.Data.Tokenizer, w.Data.ChatTemplate = data.TokenizerModel, ""
 	w.Data.Replay, w.Data.ReplayPrompts = 0, nil
@@ -96,8 +103,13 @@ func loadHeldOut(ctx context.Context, in trained.Input, w train.Work, input *pas
 			"restore the files, or name files of new rows with --task")
 	}
 	t, err := w.WholeHeldOutTask(ctx, d)
-	if errors.Is(err, task.ErrNoHeldOutRows) {
+	switch stats := d.Stats; {
+	case errors.Is(err, task.ErrNoHeldOutRows) && d.Seen().Seen > 0:
+		err = errors.New("--held-out: an earlier stage has trained on the prompts of all held-out rows; name files of new rows")
+	case errors.Is(err, task.ErrNoHeldOutRows):
 		err = errors.New("--held-out: the run held out no row with a prompt and an answer; name the files to evaluate")
+	case w.Train.Task.MinAccuracy > 0 && 100*stats.LeakedTask > stats.TaskRows && !in.Rows.Allows(data.AllowLeakedRows):
+		err = fmt.Errorf("--min-accuracy: the run has trained on the prompts of %d of its %d held-out rows; name files of new rows", stats.LeakedTask, stats.TaskRows)
 	}
 	return t, err
 }

@@ -227,15 +227,17 @@ func (j Job) prepareTask(ctx context.Context, in trained.Input, sendReply func(O
 	if err := j.Model.completeInput(ctx, in); err != nil {
 		return Work{}, err
 	}
-	if err := j.checkTrainedRows(ctx, in); err != nil {
+	if err := j.applyHistory(ctx, in); err != nil {
 		return Work{}, err
 	}
 	if in.GRPO != nil {
-		return j.prepareRewards(ctx, in, sendReply)
+		w, err := j.prepareRewards(ctx, in, sendReply)
+		return w, j.reportSeen(in, err)
 	}
-	return j.taskWork(func(replies io.Writer, deliver func(*record.Task)) (*Pass, error) {
+	w, err := j.taskWork(func(replies io.Writer, deliver func(*record.Task)) (*Pass, error) {
 		return j.Model.PrepareTask(ctx, *in.Task, *in.Rows, replies, j.report, deliver)
 	})
+	return w, j.reportSeen(in, err)
 }
 
 // taskWork returns the work that sends the replies and the result of the pass from prepare.

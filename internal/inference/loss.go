@@ -35,14 +35,14 @@ func (j Job) prepareLoss(ctx context.Context, in trained.Input) (w Work, _ error
 		if err := j.Model.completeInput(ctx, part); err != nil {
 			return w, errors.Join(err, w.Close())
 		}
-		if err := j.checkTrainedRows(ctx, part); err != nil {
+		if err := j.applyHistory(ctx, part); err != nil {
 			return w, errors.Join(err, w.Close())
 		}
 		if rows := part.Rows; rows.SequenceLength == 0 && !rows.WholeRows && rows.LongRows == "truncate" && !part.IsExplicit("data.long_rows") {
 			rows.LongRows = "error" // the example exceeds the model's limit
 		}
 		pass, err := j.Model.PrepareLoss(ctx, *part.Rows, j.Log, &losses[i].Evaluation, &losses[i].bytes)
-		if err != nil {
+		if err = j.reportSeen(part, err); err != nil {
 			return w, errors.Join(err, w.Close())
 		}
 		w.Passes = append(w.Passes, pass)

@@ -18,7 +18,6 @@ import (
 	"github.com/gofsdp/gofsdp/internal/eval/task"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
-	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
@@ -106,13 +105,4 @@ func (m Model) inputWithoutWeights() (*passInput, error) {
 	input := &passInput{src: a.Model(src)}
 	input.tok, _, err = m.openFiles(src, a)
 	return input, err
-}
-
-// FindTrainedRows is data.FindTrainedRows for the run that has trained the model. Its Data is from DataSettings.
-func (m Model) FindTrainedRows(ctx context.Context, run train.Work, rows data.Settings) (data.TrainedRows, error) {
-	tok, withImages, err := m.openWithoutWeights()
-	if err != nil {
-		return data.TrainedRows{}, err
-	}
-	return data.FindTrainedRows(ctx, withImages(run.Data), data.Options{Tokenizer: tok, Task: run.TaskRows()}, withImages(rows))
 }

@@ -4,70 +4,52 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
-	"time"
 
-	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
-	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/train"
 	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
-// overlapTimeout bounds the search for a task's rows in the training data, which may be large.
-const overlapTimeout = 10 * time.Second
+const allowLeaks = "--set data.allow=" + data.AllowLeakedRows
 
-// checkTrainedRows counts the rows that any stage of the model's training had in its training split, if this machine can read that.
-// A score on such rows may be what the user wants to see, but it must not pass a minimum accuracy.
-func (j Job) checkTrainedRows(ctx context.Context, in trained.Input) error {
-	if j.Model.Env.Rank != 0 {
+// applyHistory makes the reading of the rows find those that any stage of the model has trained on. A task leaves them out.
+func (j Job) applyHistory(ctx context.Context, in trained.Input) error {
+	if in.GRPO != nil && in.GRPO.HasEnvironment() { // equal prompts are then different tasks
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, overlapTimeout)
-	defer cancel()
-	var most data.TrainedRows
-	var finding string
-	for i, stage := range in.Trained.Stages(ctx) {
-		found := j.findTrainedRows(ctx, in, *stage.Run)
-		if found.Trained <= most.Trained {
-			continue
-		}
-		source := "the run's training data"
-		if i > 0 {
-			source = fmt.Sprintf("the training data of an earlier stage (%q)", stage.ConfigFile)
-		}
-		most, finding = found, fmt.Sprintf("%s has the prompt of %d of %s (the first is %s)", source, found.Trained, text.Count(found.Total, "row"), found.First)
+	h := in.Trained.History(ctx)
+	if !h.Prompts.IsEmpty() {
+		in.Rows.Seen = &data.SeenFilter{History: h.Prompts, Keep: in.ForLoss || in.Rows.Allows(data.AllowLeakedRows)}
 	}
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		j.Log("note: the rows were not compared with all of the model's training data, since reading that takes over %v", overlapTimeout)
-	}
-	if in.Task != nil && in.Task.MinAccuracy > 0 && 100*most.Trained > most.Total && !in.Rows.Allows(data.AllowLeakedRows) {
-		return exit.User(fmt.Errorf("--min-accuracy: %s, so passing would say nothing about new rows%s", finding,
-			text.Remedies("evaluate other rows", "pass --set data.allow="+data.AllowLeakedRows)))
-	} else if most.Trained > 0 {
-		j.Log("warning: %s, so the result is too good for new rows%s", finding,
-			text.Remedies("evaluate other rows", "read the held-out result in the run's report"))
+	return j.checkMissingHistory(h.Missing)
+}
+
+// checkMissingHistory rejects a minimum accuracy on rows that may have been trained on.
+func (j Job) checkMissingHistory(missing bool) error {
+	switch {
+	case !missing || j.Config.Data.Allows(data.AllowLeakedRows):
+	case j.Config.Train.Task.MinAccuracy > 0:
+		return exit.User(fmt.Errorf("--min-accuracy: %s%s", train.MissingHistory,
+			text.Remedies("use the model in that directory", "if the rows are new to it, pass "+allowLeaks)))
+	case j.Model.Env.Rank == 0:
+		j.Log("note: %s; the score holds only if these rows are new to it", train.MissingHistory)
 	}
 	return nil
 }
 
-// findTrainedRows finds none if it cannot read the run's data.
-func (j Job) findTrainedRows(ctx context.Context, in trained.Input, run config.Config) data.TrainedRows {
-	w := train.Work{Data: run.Data, Train: run.Train}
-	w.Data.CacheDir = in.Rows.CacheDir
-	if trained.SameFiles(w.Data.Path, in.Args) { // the run may have started in another directory
-		w.Data.Path = in.Rows.Path
+// reportSeen follows the reading of the rows, which ended with err.
+func (j Job) reportSeen(in trained.Input, err error) error {
+	switch f := in.Rows.Seen; {
+	case errors.Is(err, data.ErrAllSeen):
+		return exit.User(fmt.Errorf("%w, so a score would say nothing about new ones%s", data.ErrAllSeen,
+			text.Remedies("evaluate other rows", "to see what it has memorized, pass "+allowLeaks)))
+	case err != nil || f == nil || f.Seen == 0 || j.Model.Env.Rank != 0:
+	case f.Keep:
+		j.Log("warning: the model was trained on the prompts of %s, so the result is too good for new rows", f.Describe("row"))
+	default:
+		j.Log("note: not scoring %s, because the model was trained on their prompts; %s scores them too", f.Describe("row"), allowLeaks)
 	}
-	isLocal := func(path string) bool { return hfcache.Exists(path) || strings.ContainsAny(path, "*?[") }
-	if run.Data.Environment || !slices.ContainsFunc(w.Data.TrainingPaths(), isLocal) { // with an environment, equal prompts are different tasks
-		return data.TrainedRows{}
-	}
-	found, err := j.Model.FindTrainedRows(ctx, w, *in.Rows)
-	if err != nil { // the data is not the run's any more
-		return data.TrainedRows{}
-	}
-	return found
+	return err
 }

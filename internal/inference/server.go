@@ -36,8 +36,9 @@ func (j Job) RunOnServer(ctx context.Context, server Server, replies io.Writer, 
 	if err := j.Model.completeInput(ctx, in); err != nil {
 		return nil, err
 	}
-	if err := j.checkTrainedRows(ctx, in); err != nil {
+	if err := j.applyHistory(ctx, in); err != nil {
 		return nil, err
 	}
-	return j.Model.TaskOnServer(ctx, server, task, j.Rows, replies, report)
+	result, err := j.Model.TaskOnServer(ctx, server, task, j.Rows, replies, report)
+	return result, j.reportSeen(in, err)
 }

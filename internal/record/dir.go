@@ -8,6 +8,7 @@
 //	events.out.*   the same metrics for TensorBoard (Events)
 //	task_before.jsonl  the task's replies before training, and task_after.jsonl after it (ScoredReply)
 //	completions.jsonl  some of GRPO's groups with their rewards (Completions)
+//	history.bin    hashes of the trained prompts (package history)
 //	logs/          rank logs and flight recorder dumps (Flight)
 //	evidence/      files that support run.json, such as NCCL logs
 //	model/         the weights, in Hugging Face format

@@ -26,3 +26,26 @@ type Stage struct {
 	NewData     bool           `json:"new_data,omitempty"`
 	NewDataLoss Value[float64] `json:"new_data_loss,omitzero"`
 }
+
+// History says how the prompts of earlier stages have limited the scores of a run.
+type History struct {
+	Missing bool `json:"missing,omitempty"` // the prompts of a stage are not known
+	// HeldOutRows and TaskRows are not scored, because an earlier stage has trained on their prompts.
+	HeldOutRows int `json:"held_out_rows,omitempty"`
+	TaskRows    int `json:"task_rows,omitempty"`
+	// Keys are the hashes that found them, with which a resumed run leaves out the same rows.
+	Keys []string `json:"keys,omitempty"`
+}
+
+// LossCheck has what a verdict needs to know of a run's losses, which are in nats per token.
+type LossCheck struct {
+	Before float64 `json:"before,omitempty"` // on all held-out data; 0 if that was not evaluated
+	Spike  float64 `json:"spike,omitempty"`  // the highest training loss, if that was far above the first
+	// AnswerTokens is the mean length of the held-out answers, or 0 if they are free text. Guessed says that no step predicted them.
+	AnswerTokens float64 `json:"answer_tokens,omitempty"`
+	Guessed      bool    `json:"guessed,omitempty"`
+	// ClassEntropy is the loss per answer of guessing by the frequencies of the classes, or 0 without classes.
+	ClassEntropy float64 `json:"class_entropy,omitempty"`
+	// PairAccuracyBefore is the only field of a run on preference pairs. With a reference model it is 0, since all pairs tie.
+	PairAccuracyBefore float64 `json:"pair_accuracy_before,omitempty"`
+}

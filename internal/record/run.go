@@ -62,6 +62,7 @@ type Run struct {
 	DriftSkipped  string        `json:"drift_skipped,omitempty"` // why train.drift gave no Drift
 	GRPO          GRPO          `json:"grpo,omitzero"`
 	Instabilities []Instability `json:"instabilities,omitempty"`
+	Losses        LossCheck     `json:"losses,omitzero"`
 	EarlierStages []Stage       `json:"earlier_stages,omitempty"` // oldest first
 
 	// DatasetRevisions has the commit of each Hub dataset, by OWNER/NAME@REVISION.
@@ -138,6 +139,7 @@ type Data struct {
 	TaskRows          int `json:"task_rows,omitempty"`            // in the task's files, or held out for it; before sampling
 	LeakedTaskRows    int `json:"leaked_task_rows,omitempty"`     // those whose prompt occurs in training
 
+	History *History     `json:"history,omitempty"` // nil without an earlier stage
 	Sources []DataSource `json:"sources,omitempty"` // of data.sources
 }
 

@@ -5,6 +5,8 @@ type Serving struct {
 	// Answers names the kind of the replies, such as "labels". All but "free text" are decoded greedily.
 	Answers string `json:"answers,omitempty"`
 	System  string `json:"system,omitempty"` // the system prompt that the chats share
+	// Instruction is a value of data.instruction that the rows have in their own text, or that an earlier stage passes on.
+	Instruction string `json:"instruction,omitempty"`
 	// ToolFormat is how the chat template prints calls: "json", "xml", "llama" or "other". It is empty without tools.
 	ToolFormat string `json:"tool_format,omitempty"`
 	Tools      string `json:"tools,omitempty"` // those of one row, as a JSON list

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/eval/verdict"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
 
@@ -17,8 +18,6 @@ const (
 	minMFU         = 0.30
 	minTimedSteps  = 10
 	stragglerRatio = 1.2
-	minLossDrop    = 0.01 // relative
-	maxLeakage     = 0.01 // share of the held-out or task rows that is trained on
 )
 
 // Status is the verdict on a claim.
@@ -65,7 +64,7 @@ func (r *run) claims() (all []Claim) {
 		{"efficiency", "Efficiency", r.efficiencyClaim},
 		{"learning", "Learning on held-out data", r.stableLearningClaim},
 		{"recovery", "Recovery from a checkpoint", r.recoveryClaim},
-		{"task", "Task result", r.taskClaim},
+		{"task", "Task result", r.stableTaskClaim},
 		{"images", "Uses the images", r.imagesClaim},
 	} {
 		// The other claims are about training steps, which generate and eval do not take.
@@ -278,12 +277,12 @@ func (r *run) learningClaim() Claim {
 		} else if r.exportedBest() && r.BestStep > first.step {
 			last = evals[:len(evals)-len(evals.after(r.BestStep))].last()
 		}
-		passed = last.value < first.value*(1-minLossDrop)
-		if last.value > first.value*(1+minLossDrop) {
+		passed = last.value < first.value*(1-verdict.MinLossDrop)
+		if last.value > first.value*(1+verdict.MinLossDrop) {
 			improve = "Lower train.lr, train for fewer steps, or add data."
 		}
 		evidence = append(evidence, fmt.Sprintf("Loss on %s went from %.4f at step %d to %.4f at step %d (threshold: %.0f%% lower).",
-			scope, first.value, first.step, last.value, last.step, 100*minLossDrop))
+			scope, first.value, first.step, last.value, last.step, 100*verdict.MinLossDrop))
 	}
 	// Pretrained weights beat the baseline without any training. Older records do not
 	// say how the weights started.
@@ -301,14 +300,14 @@ func (r *run) learningClaim() Claim {
 		return notTested.because("The run did not evaluate the same held-out data twice.").
 			next(r.evaluationAdvice())
 	}
-	leaked, note := leakage(r.Data.LeakedHeldOutRows, int(orZero(r.Data.HeldOutDocuments)), "held-out row")
+	leaked, note := verdict.Leakage(r.Data.LeakedHeldOutRows, int(orZero(r.Data.HeldOutDocuments)), "held-out row")
 	evidence[len(evidence)-1] += r.bestStepNote() + note
 	replies, refuted := r.judgeReplies()
 	if replies != "" {
 		evidence = append(evidence, replies)
 	}
 	switch {
-	case leaked > maxLeakage:
+	case leaked > verdict.MaxLeakage:
 		return notShown.because("%s", strings.Join(evidence, " ")).next("Remove the held-out rows and their repeats from data.path.")
 	case !passed:
 		return notShown.because("%s", strings.Join(evidence, " ")).next(improve)
@@ -322,17 +321,6 @@ func (r *run) learningClaim() Claim {
 		next = "Read the replies: a lower loss does not imply better answers."
 	}
 	return shown.because("%s", strings.Join(evidence, " ")).next(next)
-}
-
-// leakage returns the share of rows that are trained on and, if there are any, a sentence to
-// append to the evidence.
-func leakage(leaked, rows int, noun string) (share float64, note string) {
-	if leaked == 0 {
-		return 0, ""
-	}
-	rows = max(rows, leaked)
-	return float64(leaked) / float64(rows), fmt.Sprintf(" Training included %d of %s (limit: %.0f%%).",
-		leaked, text.Count(rows, noun), 100*maxLeakage)
 }
 
 func (r *run) recoveryClaim() Claim {

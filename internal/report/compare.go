@@ -78,7 +78,7 @@ func CompareAll(reports []*Report) *Comparison {
 func (c *Comparison) rank() {
 	var scored []int
 	for i, r := range c.Runs {
-		if r.Score != nil && r.Warning == "" { // damaged weights never win
+		if r.Score != nil && r.Warning == "" { // damaged weights and leaked scores never win
 			scored = append(scored, i)
 		}
 	}
@@ -87,6 +87,9 @@ func (c *Comparison) rank() {
 	}
 	first, best, sameRows := c.Runs[scored[0]], scored[0], true
 	var tasks [][]TaskRow
+	const taskKey = "train.task.path"
+	taskFile := c.reports[scored[0]].run.config[taskKey]
+	sameFile := cmp.Or(taskFile, "[]") != "[]"
 	for _, i := range scored {
 		r := c.Runs[i]
 		if r.Score.Metric != first.Score.Metric {
@@ -102,9 +105,11 @@ func (c *Comparison) rank() {
 		if r.Score.Beats(c.Runs[best].Score) {
 			best = i
 		}
-		tasks = append(tasks, c.reports[i].run.taskRows)
+		run := c.reports[i].run
+		tasks = append(tasks, run.taskRows)
+		sameFile = sameFile && run.config[taskKey] == taskFile && run.Data.TaskRows == c.reports[scored[0]].run.Data.TaskRows
 	}
-	shared := sharedScores(tasks)
+	shared := sharedScores(tasks, sameFile)
 	if n := len(shared[0]); n >= minPairedRows {
 		c.PairedRows = n
 		k := slices.Index(scored, best)
@@ -148,13 +153,14 @@ func (e Entry) scoreFingerprint() string {
 }
 
 // sharedScores returns each task's scores of the rows that all have, in one order. A row that a task repeats counts once.
-func sharedScores(tasks [][]TaskRow) [][]float64 {
+// sameFile says that all tasks are from one file, whose rows they may have formatted differently.
+func sharedScores(tasks [][]TaskRow, sameFile bool) [][]float64 {
 	key := func(r TaskRow) [2]string { return [2]string{cmp.Or(r.Question, r.Prompt), r.Expected} }
 	if isAmbiguous(tasks[0], key) { // as if only their images differ
 		key = func(r TaskRow) [2]string { return [2]string{r.Where + cmp.Or(r.Question, r.Prompt), r.Expected} }
 	}
 	shared := scoresByKey(tasks, key)
-	if len(shared[0]) < minPairedRows && placesAgree(tasks) { // as if the instruction differs
+	if len(shared[0]) < minPairedRows && (sameFile || placesAgree(tasks)) { // as if the instruction or the format of the answers differs
 		return scoresByKey(tasks, func(r TaskRow) [2]string { return [2]string{r.Where} })
 	}
 	return shared

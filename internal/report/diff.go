@@ -148,6 +148,11 @@ func (d *Diff) checkWorkloads(a, b *run) (incomparable []string) {
 	warn := func(message string, results ...string) {
 		d.Warnings, incomparable = append(d.Warnings, message), append(incomparable, results...)
 	}
+	for _, r := range d.Scores.Runs {
+		if r.Warning != "" {
+			warn(r.Name + ": " + r.Warning)
+		}
+	}
 	warnSpeed := func(reason string) { warn("Speed is not comparable: "+reason+".", "tokens/s", "MFU", "examples/s") }
 	workload := []string{"family", "parameters", "data.sequence_length", "train.batch", "train.precision"}
 	if a.isGRPO() || b.isGRPO() {

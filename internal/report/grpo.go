@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/eval/verdict"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
 
@@ -121,14 +122,14 @@ func (r *run) grpoResults() (all []Result) {
 	g := r.GRPO
 	heldOut := func(name, weights string, e *record.HeldOutReward) {
 		if e != nil {
-			total := totalReward(e)
-			mean, half := total.mean, total.margin()
+			total := verdict.TotalReward(e)
+			mean, half := total.Mean, total.Margin()
 			all = append(all, Result{
 				name,
 				mean,
 				"reward",
 				[]float64{mean - half, mean + half},
-				weights + "; 95% interval, " + text.Count(total.prompts, "held-out prompt"),
+				weights + "; 95% interval, " + text.Count(total.Prompts, "held-out prompt"),
 			})
 		}
 	}
@@ -170,4 +171,14 @@ func (r *run) grpoEfficiencyClaim() Claim {
 	steps := max(total("step_time"), 1e-9)
 	return notTested.because("GRPO has no MFU threshold. Generation took %s of the steps' time, and the rewards %s.", percent(total("generation_time")/steps), percent(total("reward_time")/steps)).
 		next("Check gofsdp plan for faster settings.")
+}
+
+// rewardClaim is the learning claim of a GRPO run.
+func (r *run) rewardClaim() Claim {
+	if r.GRPO.Exported == nil && r.GRPO.After == nil && r.state() != record.Succeeded {
+		return notTested.because("The run did not reach its final evaluation of the held-out prompts.").next(finishRun)
+	}
+	f := verdict.JudgeReward(&r.Run, r.bestStepNote())
+	status := map[verdict.Kind]Status{verdict.Better: shown, verdict.NotBetter: notShown, verdict.Unknown: notTested}[f.Kind]
+	return Claim{Status: status, Evidence: f.Evidence, Next: f.Next}
 }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/gofsdp/gofsdp/internal/eval/score"
+	"github.com/gofsdp/gofsdp/internal/eval/verdict"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
@@ -31,14 +32,15 @@ type Entry struct {
 	Note         string       `json:"note,omitempty"`
 	Problems     []Problem    `json:"problems,omitempty"`
 
-	Score *score.Headline `json:"score,omitempty"`
+	Score   *score.Headline  `json:"score,omitempty"`
+	Verdict *verdict.Verdict `json:"verdict,omitempty"` // nil for a run without an export, unless training damaged its weights
 
 	// Only List and CompareAll set these.
 	HeldOutReward *float64          `json:"held_out_reward,omitempty"`
 	HeldOutLoss   *float64          `json:"held_out_loss,omitempty"`
 	TaskAccuracy  *float64          `json:"task_accuracy,omitempty"`
 	Settings      map[string]string `json:"settings,omitempty"` // those that differ among the listed runs
-	Warning       string            `json:"warning,omitempty"`  // of damaged weights
+	Warning       string            `json:"warning,omitempty"`  // of damaged weights or leaked scores
 	// Losses, rewards and accuracies are comparable only among runs with the same fingerprint.
 	DataFingerprint   string `json:"data_fingerprint,omitempty"`
 	RewardFingerprint string `json:"reward_fingerprint,omitempty"` // of the rewards and the data
@@ -49,6 +51,9 @@ func (r *run) entry() Entry {
 	e := Entry{
 		Name: r.name, State: r.state(), Started: r.Started, Model: orZero(r.Model.Source),
 		Steps: r.steps(), Note: r.Note, Problems: r.problems, Score: score.HeadlineOf(&r.Run),
+	}
+	if v := verdict.Of(&r.Run); r.ExportedStep > 0 || v.Kind == verdict.Ruined {
+		e.Verdict = &v
 	}
 	if f := r.failure(); f != nil {
 		e.FailureClass = f.Class
@@ -150,7 +155,7 @@ func readEntry(read store.ReadFunc, name string) Entry {
 // listEntry is entry with the results and their fingerprints, but without the settings.
 func (r *run) listEntry() Entry {
 	e := r.entry()
-	e.Warning = r.damageWarning()
+	e.Warning = r.verdictWarning()
 	if loss, ok := r.Figures.HeldOutLoss.Get(); ok {
 		e.HeldOutLoss, e.DataFingerprint = &loss, orZero(r.Data.Fingerprint)
 	}
@@ -191,7 +196,8 @@ func (e Entry) cells(keys []string, withReward bool) []string {
 	if e.HeldOutLoss != nil {
 		loss = Result{Value: *e.HeldOutLoss}.Text()
 	}
-	row := []string{e.Name, timestamp(e.Started), e.outcome(), steps, e.Model, loss, scoreCell(e.Score), baselineCell(e.Score)}
+	row := []string{e.Name, timestamp(e.Started), e.outcome(), steps, e.Model, loss}
+	row = append(row, scoreCell(e.Score), baselineCell(e.Score), e.verdictCell())
 	if withReward {
 		row = slices.Insert(row, rewardColumn, reward)
 	}
@@ -199,6 +205,13 @@ func (e Entry) cells(keys []string, withReward bool) []string {
 		row = append(row, truncate(e.setting(key), 40))
 	}
 	return append(row, truncate(e.Note, 100))
+}
+
+func (e Entry) verdictCell() string {
+	if e.Verdict == nil {
+		return "-"
+	}
+	return string(e.Verdict.Kind)
 }
 
 func scoreCell(h *score.Headline) string {
@@ -249,7 +262,7 @@ func (l Listing) print(p *printer) {
 			problems = append(problems, []string{e.Name + "/" + problem.File, problem.Error})
 		}
 	}
-	header := []string{"Run", "Started (UTC)", "Outcome", "Steps", "Model", "Held-out loss", "Score (95% CI)", "Baseline"}
+	header := []string{"Run", "Started (UTC)", "Outcome", "Steps", "Model", "Held-out loss", "Score (95% CI)", "Baseline", "Verdict"}
 	if withReward {
 		header = slices.Insert(header, rewardColumn, "Held-out reward")
 	}

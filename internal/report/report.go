@@ -81,12 +81,16 @@ func newReport(r *run) *Report {
 	for _, key := range inputs.keys() {
 		report.Inputs = append(report.Inputs, Input{key.group, key.name, inputs.value(key)})
 	}
-	if warning := r.damageWarning(); warning != "" {
+	if warning := r.verdictWarning(); warning != "" {
 		report.Caveats = append(report.Caveats, warning)
 	}
 	report.Rows = r.Data.Rows
 	if note := r.Data.RowsNote(); note != "" && !report.UsedAllRows() {
 		report.Caveats = append(report.Caveats, note)
+	}
+	if h := r.Data.History; h != nil && h.HeldOutRows+h.TaskRows > 0 {
+		report.Caveats = append(report.Caveats, fmt.Sprintf("%s and %s were not scored, because an earlier stage has trained on their prompts.",
+			text.Count(h.HeldOutRows, "held-out row"), text.Count(h.TaskRows, "task row")))
 	}
 	if d := r.VideoDamage(); d.Clips > 0 {
 		report.Caveats = append(report.Caveats, fmt.Sprintf("Decoding found damage in %s, and repeated the last good frame in place of %s. "+
@@ -171,6 +175,10 @@ func (r *Report) printSummary(p *printer) {
 	p.heading(fmt.Sprintf("Run %s: %s", r.Name, r.outcome()))
 	if r.Score != nil {
 		p.item("Score", r.Score.String())
+	}
+	if v := r.Verdict; v != nil {
+		p.item("Verdict", sentence(v.String()))
+		p.item("Advice", v.Advice())
 	}
 	p.item("Summary", r.Outline())
 	p.item("Note", r.Note)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/eval/verdict"
 	"github.com/gofsdp/gofsdp/internal/train/preference"
 )
 
@@ -68,10 +69,10 @@ func (r *run) preferenceClaim() Claim {
 		return notTested.because("Reward accuracy is %s, but the run has no evaluation of the same pairs before training.", percent(accuracy)).
 			next("Compare the initial and the exported model with gofsdp eval.")
 	}
-	leaked, note := leakage(r.Data.LeakedHeldOutRows, pairs, "held-out pair")
+	leaked, note := verdict.Leakage(r.Data.LeakedHeldOutRows, pairs, "held-out pair")
 	status, next := shown, "Check the task result and logps/chosen: ranking pairs well does not imply better answers."
 	switch {
-	case leaked > maxLeakage:
+	case leaked > verdict.MaxLeakage:
 		status, next = notShown, "Remove the held-out pairs and their repeats from data.path."
 	case interval[0]-leaked <= baseline:
 		status, next = notShown, "Hold out more pairs, train longer, or tune train.lr and train.dpo.beta."

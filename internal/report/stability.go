@@ -1,9 +1,11 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/eval/verdict"
 	"github.com/gofsdp/gofsdp/internal/record/losswatch"
 )
 
@@ -13,6 +15,10 @@ func sentence(clause string) string { return strings.ToUpper(clause[:1]) + claus
 // instability that the exported weights escaped.
 func (r *run) stableLearningClaim() Claim {
 	c := r.learningClaim()
+	if v := verdict.Of(&r.Run); c.Status == shown && v.Note != "" && v.Kind != verdict.Better {
+		c = withhold(c, v)
+	}
+	c = r.withVerdict(c)
 	if len(r.Instabilities) == 0 || r.InfrastructureOnly {
 		return c
 	}
@@ -30,10 +36,28 @@ func (r *run) stableLearningClaim() Claim {
 	return c.next(sentence(strings.Join(losswatch.Advice(last), ", or ")))
 }
 
-// damageWarning returns a sentence if training damaged the run's weights, and otherwise "".
-func (r *run) damageWarning() string {
-	if i, damaged := losswatch.Damage(&r.Run); damaged {
-		return "The weights are probably damaged, because " + losswatch.Describe(i) + "."
+func (r *run) stableTaskClaim() Claim { return r.withVerdict(r.taskClaim()) }
+
+// withVerdict withholds a claim from a ruined export, and from scores that may rest on the rows of an earlier stage.
+func (r *run) withVerdict(c Claim) Claim {
+	lacksHistory := r.Data.History != nil && r.Data.History.Missing
+	if v := verdict.Of(&r.Run); v.Kind == verdict.Ruined && c.Status != notTested || lacksHistory && c.Status == shown {
+		return withhold(c, v)
+	}
+	return c
+}
+
+func withhold(c Claim, v verdict.Verdict) Claim {
+	return notShown.because("%s The verdict is %s.", c.Evidence, v).next(cmp.Or(v.Advice(), c.Next))
+}
+
+// verdictWarning returns a sentence if the run's weights or scores must not be relied on, and otherwise "".
+func (r *run) verdictWarning() string {
+	switch v := verdict.Of(&r.Run); {
+	case v.Kind == verdict.Ruined:
+		return "The weights are probably damaged, because " + v.Reason + "."
+	case v.Leaked:
+		return "The scores are not ranked, because " + v.Reason + "."
 	}
 	return ""
 }

@@ -3,19 +3,13 @@ package report
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
-	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/eval/verdict"
 )
-
-// minTaskPrompts is the number of distinct prompts below which neither repeated prompts support
-// a claim, nor does a low score refute one.
-const minTaskPrompts = 10
 
 // minTopicalRatio is how many times higher chrF must be than with mismatched replies to show that they are not generic.
 const minTopicalRatio = 1.3
@@ -38,12 +32,12 @@ func (r *run) taskClaim() Claim {
 		return notTested.because("No task was evaluated.").next("Set train.task.path to prompts with known answers.")
 	}
 	// A claim has to hold even if every leaked row was answered from memory.
-	leaked, note := leakage(r.Data.LeakedTaskRows, r.Data.TaskRows, "task row")
+	leaked, note := verdict.Leakage(r.Data.LeakedTaskRows, r.Data.TaskRows, "task row")
 	unleak := "Remove the task's rows from data.path"
 	if onHeldOut {
-		leaked, note = leakage(r.Data.LeakedTaskRows, r.Data.TaskRows, "held-out prompt")
+		leaked, note = verdict.Leakage(r.Data.LeakedTaskRows, r.Data.TaskRows, "held-out prompt")
 		// An older record counts only the rows that were trained with the same answer.
-		if share, rowsNote := leakage(r.Data.LeakedHeldOutRows, int(orZero(r.Data.HeldOutDocuments)), "held-out row"); share > leaked {
+		if share, rowsNote := verdict.Leakage(r.Data.LeakedHeldOutRows, int(orZero(r.Data.HeldOutDocuments)), "held-out row"); share > leaked {
 			leaked, note = share, rowsNote
 		}
 		unleak = "Remove the held-out prompts from data.path"
@@ -51,14 +45,7 @@ func (r *run) taskClaim() Claim {
 			unleak = "Set data.holdout_by to prompt"
 		}
 	}
-	evidence, objection := judgeAccuracy(t, leaked)
-	if t.Graded != nil {
-		gradedEvidence, gradedObjection := judgeGraded(t, leaked)
-		evidence = gradedEvidence + " " + evidence
-		if objection != "" {
-			objection = gradedObjection
-		}
-	}
+	evidence, objection := verdict.JudgeTask(t, leaked)
 	if t.Change == nil {
 		evidence += " It was not measured before training, so the effect of training is unknown."
 	}
@@ -75,7 +62,7 @@ func (r *run) taskClaim() Claim {
 		guard = improve
 	}
 	switch {
-	case leaked > maxLeakage:
+	case leaked > verdict.MaxLeakage:
 		return notShown.because("%s", evidence).next(strings.Join(append([]string{unleak}, t.Score.Advice...), ". ") + ".")
 	case t.Err() != nil:
 		return notShown.because("%s The required minimum is %s.", evidence, percent(t.MinAccuracy)).next(improve)
@@ -83,68 +70,10 @@ func (r *run) taskClaim() Claim {
 		return notShown.because("%s Training changed no reply.", evidence).next(improve)
 	case objection != "":
 		return notShown.because("%s %s", evidence, objection).next(improve)
-	case distinctPrompts(t) < min(t.Examples, minTaskPrompts):
+	case verdict.HasFewPrompts(t):
 		return notShown.because("%s The prompts repeat, and too few are distinct.", evidence).next("Evaluate more distinct prompts.")
 	}
 	return shown.because("%s", evidence).next(guard)
-}
-
-// distinctPrompts takes the prompts of an older record to be distinct.
-func distinctPrompts(t *record.Task) int { return cmp.Or(t.DistinctPrompts, t.Examples) }
-
-// judgeAccuracy describes the accuracy. objection is empty if it is significantly above the baseline and the initial one.
-func judgeAccuracy(t *record.Task, leaked float64) (evidence, objection string) {
-	prompts, interval := distinctPrompts(t), t.Score.Interval
-	size := text.Count(t.Examples, "example")
-	if prompts < t.Examples { // greedy replies to one prompt are one observation
-		size += " with " + text.Count(prompts, "distinct prompt")
-		interval = stats.Wilson(int(math.Round(t.Score.Accuracy*float64(prompts))), prompts)
-	}
-	m, baseline := score.AccuracyOf(t), "majority baseline"
-	if m.BaselineReply == record.CopiedInput {
-		baseline = "copy of the input"
-	}
-	evidence = fmt.Sprintf("Accuracy is %s on %s (95%% interval: %s to %s; %s: %s).",
-		percent(t.Score.Accuracy), size, percent(interval[0]), percent(interval[1]), baseline, percent(m.Baseline))
-	if c := t.Change; c != nil {
-		middle, widening := (c.Interval[0]+c.Interval[1])/2, math.Sqrt(float64(t.Examples)/float64(max(prompts, 1)))
-		low, high := max(middle-widening*(middle-c.Interval[0]), -1), min(middle+widening*(c.Interval[1]-middle), 1)
-		evidence += fmt.Sprintf(" Training changed it by %+.1f points (%+.1f to %+.1f).", 100*c.Difference, 100*low, 100*high)
-		if low-leaked <= 0 {
-			objection = "That is no significant improvement."
-		}
-	}
-	if interval[0]-leaked <= m.Baseline {
-		objection = "The accuracy is not significantly above the baseline."
-	}
-	return evidence, objection
-}
-
-// judgeGraded is judgeAccuracy for t.Graded.
-func judgeGraded(t *record.Task, leaked float64) (evidence, objection string) {
-	g := t.Graded
-	format := func(x float64) string { return score.Format(g.Metric, x) }
-	evidence = fmt.Sprintf("The %s is %s on %s (", g.Metric, format(g.Value), text.Count(distinctPrompts(t), "distinct prompt"))
-	if g.Interval != nil {
-		evidence += fmt.Sprintf("95%% interval: %s to %s; ", format(g.Interval[0]), format(g.Interval[1]))
-	}
-	baseline := "best constant reply"
-	if t.BaselineReply == record.CopiedInput {
-		baseline = "copy of the input"
-	}
-	evidence += fmt.Sprintf("%s: %s).", baseline, format(g.Baseline))
-	if g.Before != nil {
-		evidence += fmt.Sprintf(" Before training it was %s.", format(*g.Before))
-	}
-	switch leaked *= score.Maximum(g.Metric); {
-	case g.Interval == nil:
-		return evidence, "The prompts are too few for a claim."
-	case g.Interval[0]-leaked <= g.Baseline:
-		return evidence, "Neither score is significantly above its baseline and improved by training."
-	case g.ChangeInterval != nil && g.ChangeInterval[0]-leaked <= 0:
-		return evidence, fmt.Sprintf("The %s did not improve significantly.", g.Metric)
-	}
-	return evidence, ""
 }
 
 // judgeReplies returns what the replies of a supervised run add to the evidence of its loss, and
@@ -180,7 +109,7 @@ func (r *run) judgeReplies() (evidence, refuted string) {
 	if s := t.Score.Text; better < 0 && m.Name == score.ChrF && s.ChrF > minTopicalRatio*s.Mismatched {
 		return evidence + fmt.Sprintf(" The replies follow their prompts: paired with other rows, they score %s.", score.Format(m.Name, s.Mismatched)), ""
 	}
-	if better < 0 && t.MajorityBaseline < 1 && (t.DistinctPrompts >= minTaskPrompts || t.Score.Repeated != nil) {
+	if better < 0 && t.MajorityBaseline < 1 && (t.DistinctPrompts >= verdict.MinTaskPrompts || t.Score.Repeated != nil) {
 		return evidence + " No score of the task is better than a constant reply's.", fixConstantReply
 	}
 	return evidence, ""

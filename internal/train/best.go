@@ -30,7 +30,8 @@ type bestStep struct {
 	Latest     lossList `json:"latest,omitempty"`      // at LatestStep
 	LatestStep int      `json:"latest_step,omitempty"` // the last step that was compared
 
-	terms []float64 // of each observation's loss
+	terms   []float64 // of each observation's loss
+	answers shortAnswers
 }
 
 func (s Settings) checkBest() (errs []error) {
@@ -51,6 +52,9 @@ func newBestStep(terms []float64, fingerprint string, from *Resume, snapshot boo
 	var saved bestStep
 	if from != nil && json.Unmarshal(from.Best, &saved) == nil && saved.Sequences == b.Sequences && (saved.Saved || !snapshot) {
 		b, b.Saved = saved, saved.Saved && snapshot
+		if from.Extended {
+			b.Stale = 0
+		}
 	}
 	b.terms = terms
 	return b
@@ -131,7 +135,9 @@ func (b *bestStep) sinceStart() lossPairs {
 }
 
 // outOfPatience reports whether that value of train.patience ends the run.
-func (b *bestStep) outOfPatience(patience int) bool { return patience > 0 && b.Stale >= patience }
+func (b *bestStep) outOfPatience(patience int) bool {
+	return patience > 0 && b.Stale >= patience && !b.isGuessing()
+}
 
 // Best returns what a checkpoint keeps of the best step besides its weights; see Resume.Best.
 func (r *Run) Best() []byte {
@@ -166,7 +172,11 @@ func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...
 	if sum.StoppedEarly {
 		log("stopped early after step %d: %s without a %s held-out %s (train.patience)", sum.Steps, text.Count(b.Stale, "evaluation"), better, measure)
 	}
-	if p := b.sinceStart(); p.rise() > 0 {
+	keptLast := !sum.diverged && b.keepsLast(sum.Loss)
+	if keptLast && b.chosen() < sum.Steps {
+		log("the held-out loss was lowest at step %d, but no step predicted the held-out answers, so the last one is exported", b.Step)
+	}
+	if p := b.sinceStart(); p.rise() > 0 && !keptLast {
 		log("warning: the held-out %s was %s before training, %.4f against %.4f at the best step:\n  - lower train.lr\n  - or check the data", measure, best, mean(p.earlier, p.terms), mean(p.later, p.terms))
 	}
 	if sum.diverged && b.Saved {
@@ -198,6 +208,9 @@ func (r *Run) RestoreBest(ctx context.Context, sum Summary, log func(string, ...
 		return sum, nil
 	}
 	log("%s, so step %d is exported (train.export_best)", rose, b.Step)
+	if r.Work.Train.Supervised() && 2*sum.Loss < mean(p.earlier, p.terms) {
+		log("the last step has memorized more of the training rows (loss %.4f); if that is the goal, set train.export_best to false and train.patience to 0", sum.Loss)
+	}
 	return r.restoreSnapshot(ctx, sum, log)
 }
 

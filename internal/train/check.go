@@ -131,7 +131,7 @@ func (r *Run) checkData(ctx context.Context, log func(string, ...any)) error {
 	if w.Train.Baseline == "beat" && !w.Data.Random() && r.Data.HeldOut.Packs() == 0 {
 		return errors.New("train.baseline: beat needs held-out data; set data.holdout or data.validation")
 	}
-	if (w.Train.ExportBest || w.Train.Patience > 0) && w.size(r.Data).heldOut == 0 {
+	if (w.Train.ExportBest || w.Train.Patience > 0) && w.size(r.Data).heldOut == 0 && r.Data.Seen().Seen == 0 {
 		log("warning: train.export_best and train.patience have no effect without held-out data; set data.holdout or data.validation")
 	}
 	r.grader = r.newGrader(r.Data)
@@ -152,7 +152,7 @@ func (r *Run) checkData(ctx context.Context, log func(string, ...any)) error {
 	if r.task, err = w.loadTask(ctx, r.Data, r.Model.Config.Vocab, r.thinking.trained(), log); err != nil {
 		return err
 	}
-	return w.Train.checkVisionData(ctx, r.Data, r.Model.Config.Vocab)
+	return cmp.Or(r.checkMinimum(), w.Train.checkVisionData(ctx, r.Data, r.Model.Config.Vocab))
 }
 
 // prepareParts adds images and adapters to the plan, chooses the samples, and logs what will be trained.

@@ -30,7 +30,9 @@ import (
 )
 
 func init() {
-	train.ExporterWithRecord = func(r *train.Run) train.Exporter { return trained.NewRecorder(context.Background(), r).Exporter() }
+	train.ExporterWithRecord = func(r *train.Run) train.Exporter {
+		return trained.NewRecorder(context.Background(), r, trained.Model{}).Exporter()
+	}
 }
 
 // These tests compare a run with what generate and eval make of its model.

@@ -23,7 +23,7 @@ func (w Work) OpenData(ctx context.Context, cfg model.Config, tok *tokenizer.Tok
 		w.Data = imagefeed.Enable(w.Data, model.Source{Dir: tok.Dir(), Config: cfg})
 	}
 	d, err := data.Open(ctx, w.Train.withRowLayout(w.Data).ForRecurrentModel(cfg.Recurrent()), data.Options{
-		Tokenizer: tok, Vocab: cfg.Vocab, Index: w.DataIndex, Log: log, Task: w.TaskRows(),
+		Tokenizer: tok, Vocab: cfg.Vocab, Index: w.DataIndex, Log: log, Task: w.TaskRows(), History: w.History.HeldOut,
 	})
 	if err != nil {
 		return nil, err

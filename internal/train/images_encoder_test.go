@@ -110,7 +110,7 @@ func TestBestStepRestoresTower(t *testing.T) {
 	for rank, unfreeze := range map[int][]string{0: nil, 4: nil, 2: {"visual.merger", "lm_head"}} {
 		w := towerWork(t, "qwen2_5_vl", "sft", rank)
 		w.Train.Unfreeze = unfreeze
-		const row = `{"messages": [{"role": "user", "content": "?"}, {"role": "assistant", "content": "ABCDEFGHIJKLMNOPQRSTUVWXYZ"}], "images": ["0.png"]}`
+		const row = `{"messages": [{"role": "user", "content": "?"}, {"role": "assistant", "content": "ABCDEFGHIJKLMNOPQRSTUVWXYZ ZYXWVUTSRQPONMLKJIHGFEDCBA"}], "images": ["0.png"]}`
 		noError(t, os.WriteFile(w.Data.Validation[0], []byte(row), 0o666))
 		w.Train.Steps = 12
 		w.Train.Warmup = 0

@@ -181,6 +181,9 @@ func (j *Job) runSteps(ctx context.Context) (Summary, error) {
 	}
 	if err == nil && !sum.Interrupted {
 		sum.Best = run.best.chosen()
+		if run.best.keepsLast(sum.Loss) {
+			sum.Best = run.best.Evaluated
+		}
 	}
 	return sum, err
 }

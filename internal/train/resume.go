@@ -12,6 +12,8 @@ type Resume struct {
 	Summary    Summary // of the completed steps
 	TaskBefore []byte  // from Run.TaskBefore
 	Best       []byte  // from Run.Best
+	// Extended says that the run has other steps or epochs than its checkpoint, so that train.patience counts anew.
+	Extended bool
 	// BaseReplies is from Run.BaseReplies.
 	BaseReplies []byte
 	// Drift and Replay are from DriftState and ReplayState of Run.Forgetting.

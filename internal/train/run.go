@@ -30,6 +30,7 @@ type Work struct {
 	// DataIndex, from data.Data.Index on this machine, opens the prepared token
 	// cache without reading the corpus again. It may be nil.
 	DataIndex []byte
+	History   History
 	// Resuming announces Run.Resume, so that the model's own weights are not reported as loaded.
 	Resuming bool
 	// TokenRows is the InitialModel.TokenRows of the LoRA run that is resumed.
@@ -182,6 +183,7 @@ func (r *Run) Start(env RankEnv, dev device.Device) (err error) {
 	}
 	r.trainer = r.Work.Train.objective().start(r)
 	r.best = newBestStep(r.trainer.observations(), r.Data.Fingerprint, r.Resume, r.Plan.Snapshot)
+	r.best.answers = newShortAnswers(r.Work.Train, r.Data)
 	if err := r.Engine.Refresh(); err != nil || !r.Resume.restoresAtStart() {
 		return err
 	}
@@ -282,6 +284,7 @@ func (r *Run) Describe(rec *record.Run) {
 		IncompleteRows: d.Stats.Incomplete, MarkedWrongRows: d.Stats.MarkedWrong, EnableThinking: string(r.thinking.trained()),
 		LeakedHeldOutRows: d.Stats.LeakedHeldOut, TaskRows: d.Stats.TaskRows, LeakedTaskRows: d.Stats.LeakedTask,
 	}
+	r.describeHistory(&rec.Data)
 	r.Forgetting.Describe(rec)
 	rec.Data.Serving.Request = r.grader.EpisodeRequest()
 	rec.Data.Serving.Agent = r.grader.Agent()

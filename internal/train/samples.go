@@ -152,6 +152,7 @@ func (s *sampleSet) choose(ctx context.Context, w Work, thinking thinkingMode, l
 	switch {
 	case len(s.heldOut) > 0:
 		log("train.sample.held_out is %d, but the held-out data has only %s", s.HeldOut, text.Count(len(s.heldOut), "distinct prompt"))
+	case s.data.Seen().Seen > 0: // reading the data has said so
 	case set.Packs() == 0:
 		log("%s without held-out data; set data.holdout or data.validation", noEffect)
 	case set.IsPlainText():

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"errors"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -22,6 +23,7 @@ type taskEvaluation struct {
 	rows   *task.Task    // nil: none
 	before *task.Outcome // nil: not measured
 	latest *task.Outcome // of this attempt's last evaluation, until TakeTaskReplies
+	seen   data.SeenRows // of train.task.path
 }
 
 // loadTask reads and checks the run's task, if it has one. The task shares the
@@ -32,6 +34,8 @@ func (w Work) loadTask(
 	s, rows := w.Train.Task, w.Data
 	t.Settings = s
 	if !s.Enabled() {
+		return t, nil
+	} else if s.UsesHeldOut() && d.Seen().Seen > 0 && w.size(d).heldOut == 0 {
 		return t, nil
 	} else if s.UsesHeldOut() {
 		t.rows, err = heldOutTask(ctx, s, rows, d, vocab, thinking, log)
@@ -44,10 +48,20 @@ func (w Work) loadTask(
 		}
 	}
 	trained := task.TrainedAnswers(d)
+	rows.Seen = w.taskFilter()
 	if t.rows, err = s.Load(ctx, rows, d.Tokenizer, d.Images, vocab, d.StopTokens(), thinking, warn, trained...); err == nil {
 		err = t.rows.CheckLength(w.Data.SequenceLength, "data.sequence_length")
 	}
-	if err != nil {
+	if rows.Seen != nil {
+		t.seen = rows.Seen.SeenRows
+	}
+	if t.seen.Seen > 0 && !rows.Seen.Keep {
+		log("task: not scoring %s, because the model has been trained on their prompts", t.seen.Describe("row"))
+	}
+	if errors.Is(err, data.ErrAllSeen) {
+		t.rows = nil
+		return t, nil
+	} else if err != nil {
 		return t, cmp.Or(ctx.Err(), exit.Reword(err, func(m string) string { return "train.task.path: " + strings.TrimPrefix(m, "data.path: ") }))
 	}
 	log("task: %v", t.rows)

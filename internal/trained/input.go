@@ -48,6 +48,7 @@ type Input struct {
 // It fails if the rows would lack a system prompt or an instruction of training.
 func (in Input) Follow(ctx context.Context) error {
 	in.Rows.Videos = in.VideoSettings()
+	in.Trained = in.Trained.forRows(ctx, *in.Rows)
 	m := in.Trained
 	if !in.ForLoss {
 		in.Rows.CompletionLength = m.CompletionLength

@@ -19,6 +19,9 @@ const (
 
 // Record describes a trained model, and the rows of its latest run. With data.sources, Chat and Plain may both be true.
 type Record struct {
+	// DataDigest is the start of the run's data fingerprint. It tells the run's exports from other models in its directory.
+	DataDigest string `json:"data_digest,omitempty"`
+
 	Chat  bool `json:"chat"`            // prompts with answers became chats
 	Plain bool `json:"plain,omitempty"` // some were trained without the chat template
 	// Formatted says that those had control tokens of their own, and so decide nothing about other prompts.
@@ -42,6 +45,8 @@ type Record struct {
 	// HasSystem and HasInstruction say that the prompts had those.
 	HasSystem      bool `json:"system,omitempty"`
 	HasInstruction bool `json:"instruction,omitempty"`
+	// InstructionInRows says that the instruction was in the rows' own text, and in no setting.
+	InstructionInRows bool `json:"instruction_in_rows,omitempty"`
 	// InstructsOnce says that later messages lacked the instruction, in the latest stage that had chats of several turns.
 	InstructsOnce bool `json:"instruction_once,omitempty"`
 	// Variables are the chat_template_kwargs that the chats shared, as a JSON object; see PublicVariables.

@@ -1,37 +1,45 @@
 package trained
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/eval/specialtokens"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
+
+const dataDigestLength = 16
 
 // Recorder keeps the record of the model that a run is training.
 type Recorder struct {
 	// Initial is the record before training. Its Replies are an earlier stage's, until the caller replaces them.
 	Initial Record
-	run     *train.Run
+	// System and Instruction are the prompts for record.Serving, which no setting of the run may have.
+	System, Instruction string
+	run                 *train.Run
 }
 
 // NewRecorder describes a run that was checked and has not started, with what the record of an earlier stage passes on.
-func NewRecorder(ctx context.Context, run *train.Run) *Recorder {
+// base is the model that it starts from.
+func NewRecorder(ctx context.Context, run *train.Run, base Model) *Recorder {
 	if !hasRows(run) {
 		return &Recorder{run: run}
 	}
 	d, t := run.Data, run.Work.Train
 	r := recordOf(run.Work.Data)
+	r.DataDigest = d.Fingerprint[:dataDigestLength]
 	r.Scoring = scoringOf(t.Task)
 	r.Literal = r.Pattern != ""
 	r.SeparateReasoning = t.GRPO.SeparateReasoning
 	r.RewardArguments = t.GRPO.RewardArguments != ""
 	r.Plain = d.Stats.PlainPrompts
 	r.Formatted = r.Plain && data.SurveyPrompts(ctx, run.Work.Data, d.Tokenizer, false).HasFormat()
-	r.HasSystem = d.Requests().System != ""
 	r.Variables = PublicVariables(d.Requests().Variables)
+	system, instruction := r.setPrompts(run, base)
 	if d.Images.MaxTokens() > 0 {
 		r.ImageTokens, r.ImageMinTokens = run.Work.ImageLimit(), run.Work.Data.Images.MinTokens
 	}
@@ -40,7 +48,7 @@ func NewRecorder(ctx context.Context, run *train.Run) *Recorder {
 	r.Replies = earlier.Replies
 	r.InstructsOnce = earlier.InstructsOnce && r.HasInstruction
 	if later := d.Requests().LaterMessage; later != "" && r.HasInstruction {
-		r.InstructsOnce = sharedInstruction(run.Work.Data).Apply(later) != later
+		r.InstructsOnce = cmp.Or(instruction, sharedInstruction(run.Work.Data)).Apply(later) != later
 	}
 	r.HiddenTokens = earlier.HiddenTokens || len(specialtokens.Trained(d)) > 0
 	for _, id := range d.StopTokens() {
@@ -51,7 +59,32 @@ func NewRecorder(ctx context.Context, run *train.Run) *Recorder {
 			r.StopTokens = append(r.StopTokens, token)
 		}
 	}
-	return &Recorder{r, run}
+	return &Recorder{r, system, instruction.String(), run}
+}
+
+// setPrompts describes the fixed text of the trained prompts. It returns the system prompt, and the instruction unless a setting has one.
+func (r *Record) setPrompts(run *train.Run, base Model) (system string, instruction rowdecode.Instruction) {
+	rows := run.Data.Requests()
+	if rows.Rows == 0 { // plain text leaves the model's prompts as they were
+		r.Chat, r.Plain, r.Formatted = base.Chat, base.Plain, base.Formatted
+		r.HasSystem = base.System != "" || base.Lacks(SystemKey)
+		r.HasInstruction = !base.Instruction.IsZero() || base.Lacks(InstructionKey)
+		r.InstructionInRows, r.Variables = base.InstructionInRows, base.Variables
+		return base.System, base.Instruction
+	}
+	r.HasSystem = rows.System != ""
+	if r.HasInstruction {
+		return rows.System, instruction
+	}
+	hasEarlier := func(message string) bool { return base.Instruction.Apply(message) == message }
+	if !base.Instruction.IsZero() && slices.ContainsFunc(userMessages[string](rows.Example), hasEarlier) {
+		instruction, r.InstructionInRows = base.Instruction, base.InstructionInRows
+	} else {
+		instruction = run.Data.Instruction()
+		r.InstructionInRows = !instruction.IsZero()
+	}
+	r.HasInstruction = !instruction.IsZero()
+	return rows.System, instruction
 }
 
 func hasRows(run *train.Run) bool { return run.Data.Tokenizer != nil && !run.Work.Data.Random() }

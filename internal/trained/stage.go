@@ -21,18 +21,17 @@ const Reason = "as in the model's training"
 const DropoutKey = "train.lora.dropout"
 
 const (
-	completionKey  = "data.template.completion"
-	chosenKey      = "data.template.chosen"
-	rejectedKey    = "data.template.rejected"
-	eachKey        = "data.template.each"
-	holdoutHashKey = "data.holdout_hash"
-	minTokensKey   = "data.images.min_tokens"
+	completionKey = "data.template.completion"
+	chosenKey     = "data.template.chosen"
+	rejectedKey   = "data.template.rejected"
+	eachKey       = "data.template.each"
+	minTokensKey  = "data.images.min_tokens"
 )
 
 // stageKeys are the keys that a later stage can inherit. The thinking mode, stop tokens and
 // hidden tokens need none, because each export passes them on in its own files.
 var stageKeys = []string{
-	SystemKey, InstructionKey, PromptKey, completionKey, chosenKey, rejectedKey, eachKey, ChatKey, DropoutKey, holdoutHashKey,
+	SystemKey, InstructionKey, PromptKey, completionKey, chosenKey, rejectedKey, eachKey, ChatKey, DropoutKey,
 	ImageLimitKey, minTokensKey, "data.videos.fps", "data.videos.max_frames", "data.videos.frame_tokens",
 }
 
@@ -61,9 +60,6 @@ func (m Model) Inherit(ctx context.Context, cfg config.Config, open []string) (s
 	if p := m.dropout(cfg); p > 0 && cfg.Train.Supervised() {
 		s.Values[DropoutKey] = fmt.Sprint(p)
 	}
-	if m.splitByWording() { // with another hash, the stage would hold out rows that the model was trained on
-		s.Values[holdoutHashKey] = data.HoldoutHashFull
-	}
 	isPromptKey := func(key string) bool {
 		return key == SystemKey || key == InstructionKey || key == PromptKey || key == ChatKey
 	}
@@ -74,16 +70,6 @@ func (m Model) Inherit(ctx context.Context, cfg config.Config, open []string) (s
 	}
 	maps.DeleteFunc(s.Values, func(key, _ string) bool { return !slices.Contains(open, key) })
 	return s, nil
-}
-
-// splitByWording reports whether the fixed text of its prompts decided which rows the model's run held out.
-func (m Model) splitByWording() bool {
-	if m.Run == nil {
-		return false
-	}
-	s := m.Run.Data
-	return s.HoldoutHash == data.HoldoutHashFull && s.Holdout > 0 && len(s.Validation) == 0 &&
-		(m.System != "" || !m.Instruction.IsZero() || hasOwnWording(s.Template))
 }
 
 func (m Model) mediaLimits(own data.Settings, open []string) map[string]string {
@@ -138,7 +124,7 @@ func (m Model) inheritPrompts(ctx context.Context, s *Stage, cfg config.Config, 
 	}
 	maps.Copy(s.Values, templates)
 	if slices.Contains(open, InstructionKey) {
-		if err := m.inheritInstruction(s, datasets); err != nil {
+		if err := m.forRows(ctx, datasets[0].settings).inheritInstruction(s, datasets); err != nil {
 			return err
 		}
 	}

@@ -40,11 +40,7 @@ func TestTextLeadsMediaFollowsTheRequest(t *testing.T) {
 }
 
 func TestRunWithoutHoldoutHashKeepsItsSplit(t *testing.T) {
-	for settings, want := range map[string]struct{ run, inherited string }{
-		"system: Be brief.":                      {"full", "full"},
-		"seed: 1":                                {"full", ""},
-		"system: Be brief., holdout_hash: input": {"input", ""},
-	} {
+	for settings, want := range map[string]string{"seed: 1": "full", "holdout_hash: input": "input"} {
 		dir := t.TempDir() + "/"
 		for name, content := range map[string]string{"config.yaml": "data: {path: [rows.jsonl], " + settings + "}", "run.json": "{}"} {
 			if err := os.WriteFile(dir+name, []byte(content), 0o600); err != nil {
@@ -56,9 +52,8 @@ func TestRunWithoutHoldoutHashKeepsItsSplit(t *testing.T) {
 		if m.Run == nil {
 			t.Fatal(m.ConfigErr)
 		}
-		stage, err := m.Inherit(t.Context(), *m.Run, []string{holdoutHashKey})
-		if err != nil || m.Run.Data.HoldoutHash != want.run || stage.Values[holdoutHashKey] != want.inherited {
-			t.Errorf("%s: the run has %q, and a stage inherits %v (%v); want %v", settings, m.Run.Data.HoldoutHash, stage.Values, err, want)
+		if got := m.Run.Data.HoldoutHash; got != want {
+			t.Errorf("%s: the run has %q, want %q", settings, got, want)
 		}
 	}
 }

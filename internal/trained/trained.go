@@ -82,24 +82,13 @@ func ReadPrompts(ctx context.Context, path string) (*Prompts, error) {
 	return &Prompts{System: m.System, Instruction: m.Instruction.String(), Variables: variables}, nil
 }
 
-// Stages returns m and the local models that it was trained from, latest first, as far as they are in their run directories.
-func (m Model) Stages(ctx context.Context) (stages []Model) {
-	for m.Run != nil && len(stages) < maxStages {
-		stages = append(stages, m)
-		base := m.Run.Model
-		m = Model{}
-		if !store.IsURI(base) {
-			m.readRun(ctx, base, 1)
-		}
-	}
-	return stages
-}
+const configFile = "config.yaml"
 
 // maxStages bounds the runs that are read for one model, since a run may have replaced its own base.
 const maxStages = 8
 
 // readRun reads the run directory that holds the model. An export under another name than the run's own must have the
-// record of that run's config.
+// record of that run's data.
 func (m *Model) readRun(ctx context.Context, name string, stages int) {
 	if !store.IsURI(name) {
 		resolved, err := filepath.EvalSymlinks(name)
@@ -116,7 +105,7 @@ func (m *Model) readRun(ctx context.Context, name string, stages int) {
 
 // readRunIn is readRun for the export base in dir, which is empty or ends with a slash.
 func (m *Model) readRunIn(ctx context.Context, dir, base string, stages int) {
-	file := dir + "config.yaml"
+	file := dir + configFile
 	text, err := store.ReadFile(ctx, file)
 	if err != nil {
 		return
@@ -128,28 +117,35 @@ func (m *Model) readRunIn(ctx context.Context, dir, base string, stages int) {
 	var cfg config.Config
 	b := config.Bind(&cfg)
 	b.Set("data.chat_rendering=whole") // what the releases without these keys did
-	b.Set(holdoutHashKey + "=" + data.HoldoutHashFull)
+	b.Set("data.holdout_hash=" + data.HoldoutHashFull)
 	b.Load(file, text)
 	if b.Check() != nil {
 		m.ConfigErr = fmt.Errorf("%q is not a valid config, so its settings are not used; gofsdp plan shows its mistakes", file)
 		return
 	}
 	cfg.Data, _ = cfg.Train.DataSettings(cfg.Data) // checked above
-	own := recordOf(cfg.Data)
-	isSameRun := m.Recorded && own.Chat == m.Chat && own.WholeRows == m.WholeRows && slices.Equal(own.Settings, m.Settings)
-	if base != "model" && base != "adapter" && !isSameRun {
-		return
-	}
 	var run struct {
 		Redacted []string
 		Data     record.Data
 	}
 	_ = json.Unmarshal(content, &run) // an unreadable record counts as an old one
+	fingerprint, _ := run.Data.Fingerprint.Get()
+	isSameRun := strings.HasPrefix(fingerprint, m.DataDigest)
+	if m.DataDigest == "" { // an export up to v0.13
+		own := recordOf(cfg.Data)
+		isSameRun = m.Recorded && m.Prompts == nil && own.Chat == m.Chat && own.WholeRows == m.WholeRows &&
+			slices.Equal(own.Settings, m.Settings)
+	}
+	if base != "model" && base != "adapter" && !isSameRun {
+		return
+	}
 	m.Run, m.ConfigFile, m.redacted = &cfg, file, run.Redacted
 	m.Data = run.Data
 	m.System = cmp.Or(run.Data.Serving.System, cfg.Data.System)
 	m.Instruction = sharedInstruction(cfg.Data)
-	if m.Instruction.IsZero() && stages > 1 {
+	if text := run.Data.Serving.Instruction; text != "" {
+		m.Instruction = rowdecode.ParseInstruction(text)
+	} else if m.Instruction.IsZero() && stages > 1 && m.DataDigest == "" {
 		m.Instruction = instructionInRow(ctx, cfg.Model, run.Data.Serving.Request, stages-1)
 	}
 	// A template puts its text before the tags in a row's prompt, and an image column its images before that.
@@ -182,7 +178,7 @@ func userMessages[T any](request string) (contents []T) {
 }
 
 // instructionInRow returns the instruction of a stage's base, if the stage's rows had it already and so needed no
-// template. request is one of those rows.
+// template. request is one of those rows. Runs after v0.13 record the result.
 func instructionInRow(ctx context.Context, base, request string, stages int) rowdecode.Instruction {
 	var earlier Model
 	if !store.IsURI(base) {
@@ -200,15 +196,26 @@ func instructionInRow(ctx context.Context, base, request string, stages int) row
 func (m Model) Lacks(key string) bool {
 	switch {
 	case m.Run != nil && key == SystemKey:
-		return m.isRedacted(key, m.System)
+		return m.isRedacted(key, m.System) || m.HasSystem && m.System == ""
 	case m.Run != nil:
-		return m.isRedacted(key, m.Instruction.Before+m.Instruction.After)
+		return m.isRedacted(key, m.Instruction.Before+m.Instruction.After) || m.HasInstruction && m.Instruction.IsZero()
 	case m.Prompts != nil:
 		return false
 	case key == SystemKey:
 		return m.HasSystem || slices.Contains(m.Settings, SystemKey)
 	}
 	return m.HasInstruction
+}
+
+// forRows returns m without the prompts that only its rows had, where those of s have their own.
+func (m Model) forRows(ctx context.Context, s data.Settings) Model {
+	if m.InstructionInRows && !s.SharedInstruction(ctx).IsZero() {
+		m.HasInstruction, m.Instruction = false, rowdecode.Instruction{}
+		if m.Prompts != nil {
+			m.Prompts = &Prompts{System: m.Prompts.System, Variables: m.Prompts.Variables}
+		}
+	}
+	return m
 }
 
 // MayLackInstruction reports whether the model had a prompt template that is not known, and a record of v0.12 or
@@ -224,7 +231,7 @@ func (m Model) LackError(key, flag string) error {
 		what = "an instruction"
 	}
 	give := flag + "TEXT"
-	if m.Run != nil {
+	if m.Run != nil && strings.Contains(m.System+m.Instruction.String(), redact.Mark) {
 		return fmt.Errorf("the model was trained with %s in which %s has %s in place of a credential; give the whole text with %s",
 			what, m.ConfigFile, redact.Mark, give)
 	}

@@ -27,6 +27,7 @@ const (
 	BadPrompt      Reason = "bad_prompt"
 	OtherSplit     Reason = "other_split"
 	Leaked         Reason = "leaked"
+	Seen           Reason = "seen"
 	TooLong        Reason = "too_long"
 	NoTarget       Reason = "no_target"
 	HeldOutCopy    Reason = "held_out_copy"
@@ -45,6 +46,7 @@ var phrases = map[Reason]string{
 	BadPrompt:      "with a blank or faulty prompt",
 	OtherSplit:     "of a test or validation split",
 	Leaked:         "repeating a validation or task row",
+	Seen:           "held out but trained earlier",
 	TooLong:        "too long",
 	NoTarget:       "with nothing to predict",
 	HeldOutCopy:    "repeating a held-out prompt",

@@ -26,6 +26,7 @@ type RequestSummary struct {
 	System              string // of nearly all rows, or ""
 	Variables           string // the chat_template_kwargs of nearly all rows, as a JSON object, or ""
 	Example             string // the body of a request for one typical row, or "" if all are too large
+	Before, After       string // the SharedLines of the first user messages
 	LaterMessage        string // of a user in one row, after the first; "" if all have a single turn
 }
 
@@ -41,6 +42,7 @@ type sampledRow struct {
 	prompt            string
 	conversation      string // encoded, up to its reply
 	system, variables string
+	firstMessage      string // of the user; empty if it has media
 	laterMessage      string
 	hasTools          bool
 }
@@ -77,26 +79,57 @@ func (s *RequestSampler) AddPrompt(prompt string) {
 
 // AddChat adds a chat, in which the message at index reply answers the request.
 func (s *RequestSampler) AddChat(c Conversation, reply int) {
-	r := s.next()
-	if r == nil {
-		return
+	if r := s.next(); r != nil {
+		*r = sampleChat(c, reply)
 	}
+}
+
+func sampleChat(c Conversation, reply int) sampledRow {
 	users := slices.DeleteFunc(slices.Clone(c.Messages), func(m Message) bool { return m.Role != User })
 	c.Messages = c.Messages[:reply+1]
-	*r = sampledRow{conversation: bounded(c.WithStubReply().Encode()), variables: bounded(c.VariablesJSON()), hasTools: c.ListsTools()}
+	r := sampledRow{conversation: bounded(c.WithStubReply().Encode()), variables: bounded(c.VariablesJSON()), hasTools: c.ListsTools()}
 	if first := c.Messages[0]; first.Role == System {
 		r.system = bounded(first.Text())
 	}
+	if len(users) > 0 && c.Images() == 0 {
+		r.firstMessage = bounded(users[0].Text())
+	}
 	if len(users) > 1 {
 		r.laterMessage = bounded(users[1].Text())
+	}
+	return r
+}
+
+// Rows returns the number of rows that were added.
+func (s *RequestSampler) Rows() int { return int(s.seen) }
+
+// HasRendered reports whether the sample has a prompt in ChatML.
+func (s *RequestSampler) HasRendered() bool {
+	return slices.ContainsFunc(s.rows, func(r sampledRow) bool { return IsChatML(r.prompt) })
+}
+
+// recoverChats replaces the rendered prompts with the chats from which t makes them.
+func (s *RequestSampler) recoverChats(t *Template) {
+	for i, r := range s.rows {
+		if t == nil || !IsChatML(r.prompt) || strings.Contains(r.prompt, ImagePad) || strings.Contains(r.prompt, VideoPad) {
+			continue
+		}
+		if c, ok := t.recoverRequest(r.prompt); ok {
+			s.rows[i] = sampleChat(c, len(c.Messages)-1)
+		}
 	}
 }
 
 // Summarize describes the sample. t renders the chats, in the thinking mode that style selects. It may be nil without any.
 func (s *RequestSampler) Summarize(t *Template, style Style) RequestSummary {
+	s.recoverChats(t)
 	summary := RequestSummary{Rows: len(s.rows)}
+	var messages []string
 	systems, variables := map[string]int{}, map[string]int{}
 	for _, r := range s.rows {
+		if r.firstMessage != "" {
+			messages = append(messages, r.firstMessage)
+		}
 		systems[r.system]++
 		variables[r.variables]++
 		summary.LaterMessage = cmp.Or(summary.LaterMessage, r.laterMessage)
@@ -106,6 +139,9 @@ func (s *RequestSampler) Summarize(t *Template, style Style) RequestSummary {
 	}
 	summary.System = s.shared(systems)
 	summary.Variables = s.shared(variables)
+	if float64(len(messages)) >= sharedShare*float64(len(s.rows)) {
+		summary.Before, summary.After = SharedLines(messages)
+	}
 
 	// The example has tools if any row has, the most common system prompt and variables, and the median length among such rows.
 	candidates := slices.DeleteFunc(slices.Clone(s.rows), func(r sampledRow) bool {

@@ -1,6 +1,7 @@
 package pack
 
 import (
+	"bytes"
 	"fmt"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -41,7 +42,7 @@ func (o Omissions) checkLengths(file *File, length int) error {
 		quoted = append(quoted, file.encoder.TokenBytes(file.Token(o.longestDoc, i)&^NoLoss)...)
 	}
 	return fmt.Errorf("data.long_rows: a sequence of %d tokens cannot hold %s; the longest has %d tokens, and contains %q%s",
-		length, text.Count(o.refused, "example"), o.longest, quoted, text.Remedies(
+		length, text.Count(o.refused, "example"), o.longest, bytes.ToValidUTF8(quoted, nil), text.Remedies(
 			"raise data.sequence_length, if the model allows it", "set data.long_rows to drop, which leaves them out", "set it to truncate, which cuts their ends"))
 }
 

@@ -10,7 +10,7 @@ import (
 type Row struct {
 	File               uint32 // index of the data file
 	WordHash           uint64
-	SplitHash          uint64 // WordHash without the fixed text of the prompt
+	SplitHash          uint64 // decides whether the row is held out
 	ImageHash          uint64
 	Chat, HasReasoning bool
 
@@ -22,13 +22,15 @@ type Row struct {
 
 	History string // the encoded chat before the reply
 	Turns   string // the encoded hashes for the check of leaks
+
+	Trained, Scored string // the encoded hashes for a model's history
 }
 
 // texts lists the texts in their stored order, in which the longer ones come first.
-func (r *Row) texts() [11]*string {
+func (r *Row) texts() [13]*string {
 	return [...]*string{
 		&r.Row, &r.Prompt, &r.Reply, &r.Input, &r.Answer, &r.UserText, &r.ToolCalls,
-		&r.Tools, &r.Where, &r.History, &r.Turns,
+		&r.Tools, &r.Where, &r.History, &r.Turns, &r.Trained, &r.Scored,
 	}
 }
 

@@ -2,7 +2,6 @@ package rowdecode
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -143,54 +142,10 @@ func (x *Decoder) withoutStop(ids []int32, template *chat.Template) []int32 {
 	return ids[:end]
 }
 
-// recoverChat makes d a chat if its text is in ChatML, as Qwen's and SmolLM's are, and the template gives that chat the same prompt.
-// The result then records the system prompt and the thinking mode, and a server can be sent messages.
+// recoverChat makes d a chat if the template renders one to its text. The result then records the
+// system prompt and the thinking mode, and a server can be sent messages.
 func (x *Decoder) recoverChat(d *Document, template *chat.Template) {
-	var messages []chat.Message
-	for _, turn := range strings.Split(d.Prompt+d.Text, "<|im_start|>")[1:] {
-		messages = append(messages, parseTurn(turn))
+	if c, ok := template.Recover(d.Prompt, d.Text); ok {
+		*d = Document{Row: d.Row, Kind: Conversation, Chat: c, Tokens: d.Tokens, Rejected: d.Rejected}
 	}
-	if len(messages) < 2 || messages[len(messages)-1].Role != chat.Assistant || d.Text == "" {
-		return
-	}
-	candidates := [][]chat.Message{messages}
-	if messages[0].Role == chat.System { // it may be the template's default
-		candidates = [][]chat.Message{messages[1:], messages}
-	}
-	for _, messages := range candidates {
-		c := chat.Conversation{Messages: slices.Clone(messages), KeepToolText: true}
-		if template.Normalize(&c) != nil {
-			continue
-		}
-		template.MatchThinking(&c)
-		q, err := template.Question(c, chat.Style{Trained: chat.ThinkingMixed, Scored: true, Many: true})
-		if prompt := q.Prompt + q.Preamble; err == nil && len(prompt) >= len(d.Prompt) && strings.HasPrefix(d.Prompt+d.Text, prompt) {
-			*d = Document{Row: d.Row, Kind: Conversation, Chat: c, Tokens: d.Tokens, Rejected: d.Rejected}
-			return
-		}
-	}
-}
-
-// parseTurn reads a ChatML turn without its first token.
-func parseTurn(turn string) (m chat.Message) {
-	m.Role, m.Content, _ = strings.Cut(strings.TrimSuffix(turn, "<|im_end|>\n"), "\n")
-	block, answer, hasBlock := strings.Cut(m.Content, "</think>")
-	if block, opens := strings.CutPrefix(block, "<think>"); m.Role == chat.Assistant && hasBlock && opens {
-		m.Content = strings.TrimLeft(answer, "\n")
-		if block = strings.Trim(block, "\n"); block != "" {
-			m.Extra = []chat.Field{{Name: "reasoning_content", JSON: quoteDecoded(block)}}
-		}
-	}
-	return m
-}
-
-// quoteDecoded returns decoded tokens as a JSON string, with the escape \ufffd for each byte that is not UTF-8.
-// json.Marshal leaves that character unescaped, which would change the row's hash and its split.
-func quoteDecoded(text string) string {
-	parts := strings.Split(text, "\uFFFD")
-	for i, part := range parts {
-		quoted, _ := json.Marshal(part) // a string cannot fail
-		parts[i] = strings.ReplaceAll(string(quoted[1:len(quoted)-1]), "\uFFFD", `\ufffd`)
-	}
-	return `"` + strings.Join(parts, "\uFFFD") + `"`
 }

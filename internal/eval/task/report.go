@@ -136,7 +136,7 @@ func Print(r *record.Task, log func(string, ...any)) {
 	if r.Score.Repeated != nil && r.Server != nil {
 		log("warning: %s", score.DescribeRepetition(r.Score.Repeated, r.Examples))
 	} else if r.Score.Repeated != nil {
-		log("warning: %s; if the model was trained:\n  - balance the answers in its data\n  - add rows\n  - or train longer", score.DescribeRepetition(r.Score.Repeated, r.Examples))
+		log("warning: %s; if the model was trained:\n  - lower train.lr if its loss has spiked\n  - balance the answers in its data\n  - add rows\n  - or train longer", score.DescribeRepetition(r.Score.Repeated, r.Examples))
 	}
 	for _, advice := range r.Score.Advice {
 		log("warning: %s", advice)

@@ -111,7 +111,7 @@ func TestAdapterCard(t *testing.T) {
 		Metric: "exact_match", Examples: 50, Before: &record.TaskScore{Accuracy: 0.1},
 		Score: record.TaskScore{Accuracy: 0.8, Interval: [2]float64{0.67, 0.888}, Wrong: []record.WrongAnswer{{Prompt: "secret"}}},
 	}
-	if err := AddTask(dir, rec); err != nil {
+	if err := AddResults(dir, rec); err != nil {
 		t.Fatal(err)
 	}
 	got, _ := os.ReadFile(filepath.Join(dir, "README.md"))

@@ -30,7 +30,7 @@ func servingSection(settings map[string]string, r *record.Run) string {
 	if d.Serving.System != "" || settings["data.system"] != "" {
 		out += " Requests need the system prompt of training."
 	}
-	if hasPromptFormat(settings) {
+	if hasPromptFormat(settings) || d.Serving.Instruction != "" {
 		out += " The prompts had a fixed format, which requests must follow."
 	}
 	if d.Serving.ToolFormat != "" {

@@ -8,8 +8,10 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/eval/verdict"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/record/losswatch"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 var datasetLinkPattern = "\\[`(" + idPattern + ")`\\]\\(" + regexp.QuoteMeta(hubURL) + "datasets/" + idPattern + `\)`
@@ -18,7 +20,7 @@ var datasetLinkPattern = "\\[`(" + idPattern + ")`\\]\\(" + regexp.QuoteMeta(hub
 var (
 	stageHeading = lazyregexp.New(`^## (Stage \d+|Data)$`)
 	settingRow   = lazyregexp.New("^\\| `([\\w.]+)` \\| `(\\w[\\w.+ -]*)` \\|$")
-	resultLine   = lazyregexp.New(`^(These are the weights of step|- It ended with step|- Held-out|- Task accuracy|- Task score:|- Warning:|- This stage resumed) [\w .,:;%()+-]*$`)
+	resultLine   = lazyregexp.New(`^(These are the weights of step|- It ended with step|- Held-out|- Task accuracy|- Task score:|- Warning:|- Verdict:|- This stage resumed) [\w .,:;%()+-]*$`)
 	datasetLink  = lazyregexp.New(datasetLinkPattern)
 	dataLine     = lazyregexp.New("^Trained on ([\\w .,:;'`()-]|" + datasetLinkPattern + ")*$")
 )
@@ -95,13 +97,42 @@ func caveats(r *record.Run) (out string) {
 	if step := resumedStep(r); step > 0 {
 		out += fmt.Sprintf("- This stage resumed the previous one after step %d, so the weights had %s with its data and settings.\n", step, text.Count(max(r.ExportedStep-step, 0), "step"))
 	}
-	if i, damaged := losswatch.Damage(r); damaged {
-		out += "- Warning: the weights are probably damaged, because " + losswatch.Describe(i) + ".\n"
-	}
 	for _, i := range r.Instabilities {
 		if i.Kind == losswatch.NotFinite {
 			out += "- Warning: " + losswatch.Describe(i) + ".\n"
 		}
 	}
 	return out
+}
+
+const ruinPrefix = "- Warning: the weights are probably damaged, because "
+
+// verdictLine returns the last item of the results. It is "" if the run has no score to judge.
+func verdictLine(r *record.Run) string {
+	switch v := verdict.Of(r); {
+	case v.Kind == verdict.Ruined:
+		return ruinPrefix + v.Reason + ".\n"
+	case r.Outcome.State == "" || r.Outcome.State == record.Running || v.Kind == verdict.Unknown && !v.Leaked:
+		return ""
+	default:
+		return fmt.Sprintf("- Verdict: %s.\n", v)
+	}
+}
+
+// RuinWarning returns a clause if the verdict on the last of a model's stages was that it is ruined, and otherwise "".
+func RuinWarning(stages []record.Stage) string {
+	if len(stages) == 0 {
+		return ""
+	}
+	for _, line := range stages[len(stages)-1].Results {
+		if reason, found := strings.CutPrefix(line, ruinPrefix); found {
+			return "the model's weights are probably damaged, because " + strings.TrimSuffix(reason, ".")
+		}
+	}
+	return ""
+}
+
+// RuinWarningIn is RuinWarning for the card among the files of an export.
+func RuinWarningIn(files map[string][]byte) string {
+	return RuinWarning(Training{sections: string(files[hfcache.CardFile])}.stages())
 }

@@ -212,7 +212,7 @@ func (t *Training) results(r *record.Run) string {
 		margin, _ := r.Figures.HeldOutRewardMargin.Get()
 		out += fmt.Sprintf("- Held-out reward accuracy: %.1f%%, with a mean margin of %.3f.\n", 100*accuracy, margin)
 	}
-	return out + taskResult(r)
+	return out + taskResult(r) + verdictLine(r)
 }
 
 // rewardResults returns list items on a GRPO run's mean reward, and on that of each function.
@@ -264,9 +264,12 @@ func taskResult(r *record.Run) string {
 	return line + leakage(r.Data.LeakedTaskRows, "task prompt") + "\n"
 }
 
-// AddTask atomically appends r.Task to the results of the card in dir, which was written
+// HasResults reports whether AddResults would add anything.
+func HasResults(r *record.Run) bool { return taskResult(r)+verdictLine(r) != "" }
+
+// AddResults atomically appends r.Task and the verdict to the results of the card in dir, which was written
 // before the task was evaluated. The task may also change the servers' flags.
-func AddTask(dir string, r *record.Run) error {
+func AddResults(dir string, r *record.Run) error {
 	path := filepath.Join(dir, hfcache.CardFile)
 	card, err := os.ReadFile(path)
 	if err != nil {
@@ -277,5 +280,8 @@ func AddTask(dir string, r *record.Run) error {
 	for _, ownTokenizer := range []bool{false, true} { // the record does not say which the card has
 		updated = strings.Replace(updated, serverFlags(r.Data, ownTokenizer), serverFlags(scored, ownTokenizer), 1)
 	}
-	return atomicfile.Write(path, []byte(updated+taskResult(r)), 0o666)
+	if last := strings.LastIndex(updated, "\n"+ruinPrefix); last > strings.LastIndex(updated, "\n## ") { // it is repeated at the end
+		updated = updated[:last+1]
+	}
+	return atomicfile.Write(path, []byte(updated+taskResult(r)+verdictLine(r)), 0o666)
 }

@@ -33,10 +33,11 @@ func (c *Chooser) countPrompts(ctx context.Context, d *data.Data) (n promptCount
 	if s.Template.Each != "" && !c.fixed[holdoutByKey] { // the items of a row stay together, whatever their prompts
 		return n, nil
 	}
-	if d.Train.HasPairs() || len(s.Validation) > 0 || s.Holdout == 0 || c.fixed[holdoutByKey] && s.HoldoutBy != data.HoldoutByPrompt {
+	byRow := c.fixed[holdoutByKey] && s.HoldoutBy != data.HoldoutByPrompt && !d.Train.HasPairs()
+	if len(s.Validation) > 0 || s.Holdout == 0 || byRow {
 		return n, nil
 	}
-	if c.fixed[holdoutByKey] && c.fixed["data.holdout"] {
+	if (c.fixed[holdoutByKey] || d.Train.HasPairs()) && c.fixed["data.holdout"] {
 		return n, nil
 	}
 	n.noun = "prompt"
@@ -67,6 +68,8 @@ func (c *Chooser) splitAndPack(ctx context.Context, r *Reader, s *survey, n prom
 		repeats = "in a sample, " + repeats
 	}
 	switch share := holdoutOf(int64(units)); {
+	case s.pairs && n.rows > 0: // they are always split by prompt
+		return pack(c.cfg.Data.HoldoutBy, share)
 	case r.IsOneDocument && !c.fixed[holdoutByKey] && len(r.Settings.Validation) == 0:
 		c.set(holdoutByKey, data.HoldoutByPrompt, "the data is one row, so some of its items are held out")
 		return pack(data.HoldoutByPrompt, share)
@@ -100,13 +103,16 @@ func (c *Chooser) splitAndPack(ctx context.Context, r *Reader, s *survey, n prom
 
 // promptHoldout returns the share of a GRPO run's prompts to hold out. Copies of a prompt are held out
 // together and evaluated once, so they count once, unless an environment splits the data byRow.
+// It is that of the other objectives, up to the number of prompts that are worth generating for.
 func promptHoldout(prompts []*data.Prompt, byRow bool, scale sample.Factor) float64 {
-	if byRow {
-		return min(maxPromptHoldout, maxHeldOutPrompts/float64(scale.Times(len(prompts))))
-	}
 	distinct := map[string]bool{}
-	for _, p := range prompts {
-		distinct[p.Prompt+fmt.Sprint(p.Images)] = true
+	for i, p := range prompts {
+		if byRow {
+			distinct[fmt.Sprint(i)] = true
+		} else {
+			distinct[p.Prompt+fmt.Sprint(p.Images)] = true
+		}
 	}
-	return min(maxPromptHoldout, maxHeldOutPrompts/float64(scale.Times(len(distinct))))
+	n := scale.Times(len(distinct))
+	return min(holdoutOf(int64(n)), maxHeldOutPrompts/float64(n))
 }

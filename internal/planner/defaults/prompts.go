@@ -20,7 +20,7 @@ import (
 // The limits of a GRPO run; README.md gives the rules.
 const (
 	// Each held-out prompt costs a generated reply in every evaluation.
-	maxPromptHoldout, maxHeldOutPrompts, evalPrompts = 0.15, 256, 128
+	maxHeldOutPrompts, evalPrompts = 256, 128
 
 	// Completion lengths, in tokens.
 	directLength, smallModelLength, reasoningLength, thinkingLength, maxCompletionLength = 32, 256, 512, 2048, 4096

@@ -20,6 +20,9 @@ const PadsLastBatchKey = "pads_last_batch"
 // SeedOrdersKey is no key either. It is false if the order of the run's examples does not depend on train.seed.
 const SeedOrdersKey = "seed_orders_examples"
 
+// splitRuleKey is stored state, which even a program that builds its configuration cannot know.
+const splitRuleKey = "data.holdout_hash"
+
 // lacking has the value that each key had in the runs whose checkpoints do not save it. Never change
 // an entry, whatever happens to the key's default.
 var lacking = map[string]string{
@@ -44,7 +47,7 @@ var lacking = map[string]string{
 	"data.chat_template":                     "",
 	"data.empty_answers":                     "train",
 	"data.holdout_by":                        "row",
-	"data.holdout_hash":                      "full",
+	splitRuleKey:                             "full",
 	"data.images.column":                     "",
 	"data.images.coordinates":                "",
 	"data.images.link_target":                "",
@@ -154,6 +157,8 @@ func (o Open) Keep(cfg config.Config, saved map[string]string) map[string]string
 		switch _, isKey := current[key]; {
 		case !isKey || isSet || MayChange(&cfg, key) || strings.Contains(value, redact.Mark):
 		case rules[key] == configkey.Content || slices.ContainsFunc(code, func(in configkey.Input) bool { return in.Key == key }):
+		case key == splitRuleKey:
+			kept[key] = value
 		case o.Complete && isSaved && !slices.Contains(o.Defaults, key): // a program has set the default, for all we know
 		case value != "" && unusedValues[key] == value:
 		case key == "train.new_tokens" && value != "[]": // a token may contain a space, so the saved list is ambiguous

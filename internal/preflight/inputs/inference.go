@@ -8,6 +8,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
+	"github.com/gofsdp/gofsdp/internal/data/history"
 	"github.com/gofsdp/gofsdp/internal/fetch"
 )
 
@@ -32,6 +33,9 @@ func RunFiles(cfg *config.Config, dir string) []string {
 	files := []string{path.Join(run, "config.yaml"), path.Join(run, "run.json")}
 	if !filepath.IsLocal(cfg.Model) || !exists(dir, files[0]) || !exists(dir, files[1]) {
 		return nil
+	}
+	if prompts := path.Join(run, history.File); exists(dir, prompts) {
+		files = append(files, prompts)
 	}
 	return files
 }

@@ -40,6 +40,7 @@ type Sample struct {
 	Examples int // chats, pairs, or sequences of plain text
 	// Reference is set with DPO: the reference model's loss on the same chosen answers.
 	Reference float64
+	Accuracy  float64 // of the rewards of pairs
 }
 
 // Watch follows the losses of one run. Its JSON is the state that a checkpoint keeps.
@@ -56,6 +57,10 @@ type Watch struct {
 	FromHeldOut bool                 `json:"from_held_out,omitempty"` // an evaluation found the last one, so only an evaluation ends it
 	Level       level                `json:"level"`
 	Streak      window               `json:"streak"` // of the steps that contradict the current verdict
+
+	Start         float64 `json:"start,omitempty"`          // the held-out loss before training
+	StartAccuracy float64 `json:"start_accuracy,omitempty"` // Sample.Accuracy before training
+	Peak          float64 `json:"peak,omitempty"`           // the highest training loss
 }
 
 // window summarizes consecutive steps.
@@ -96,7 +101,19 @@ func (l *level) add(s Sample, uniform float64) {
 }
 
 // NewData forgets the normal loss, which says nothing about other data.
-func (w *Watch) NewData() { w.Level, w.Streak = level{}, window{} }
+func (w *Watch) NewData() {
+	w.Level, w.Streak = level{}, window{}
+	w.Start, w.StartAccuracy = 0, 0
+	w.Peak = 0
+}
+
+// Spike returns the highest training loss if that was far above the first, however briefly, and otherwise 0.
+func (w *Watch) Spike() float64 {
+	if w.Peak > max(2*w.Level.Initial, w.uniform()) {
+		return w.Peak
+	}
+	return 0
+}
 
 func (w *Watch) uniform() float64 { return math.Log(float64(w.Vocab)) }
 func (w *Watch) ceiling() float64 { return ceilingFactor * max(w.uniform(), w.Level.Initial) }
@@ -130,6 +147,7 @@ func (w *Watch) Train(s Sample) bool {
 	if !s.usable() {
 		return false
 	}
+	w.Peak = max(w.Peak, s.Loss)
 	usual := s
 	if w.Replay && w.Level.Steps < shortBlockSteps {
 		usual.Loss = max(s.Loss, w.Level.Initial)
@@ -168,7 +186,8 @@ func (w *Watch) HeldOut(s Sample) bool {
 		return false
 	}
 	if w.Level.Steps == 0 {
-		w.Level.Initial = s.Loss
+		w.Level.Initial, w.Start = s.Loss, s.Loss
+		w.StartAccuracy = s.Accuracy
 	}
 	high := w.DPO && w.collapsed(s) || !w.DPO && s.Loss > w.ceiling()
 	if high == w.unstable() || !high && !w.FromHeldOut {

@@ -86,7 +86,7 @@ func TestInstabilitySteps(t *testing.T) {
 			if err := json.Unmarshal(state, &w); err != nil {
 				t.Fatal(name, err)
 			}
-			if w.Train(Sample{step, loss, 8, c.losses[0]}) {
+			if w.Train(Sample{Step: step, Loss: loss, Examples: 8, Reference: c.losses[0]}) {
 				got = w.Found[len(w.Found)-1]
 			}
 			state, _ = json.Marshal(w)

@@ -1,4 +1,4 @@
-package rowdecode
+package chat
 
 import "testing"
 

@@ -1,0 +1,49 @@
+package chat
+
+import (
+	"slices"
+	"strings"
+)
+
+const (
+	// minSharingMessages is the number of distinct messages from which common lines are no accident.
+	minSharingMessages = 5
+	// minInstructionBytes excludes headings such as "Question:".
+	minInstructionBytes = 16
+	maxSharedLines      = 200
+)
+
+// SharedLines returns the whole lines with which nearly all messages begin and end, if those make an instruction.
+func SharedLines(messages []string) (before, after string) {
+	messages = slices.Compact(slices.Sorted(slices.Values(messages)))
+	if len(messages) < minSharingMessages {
+		return "", ""
+	}
+	starts, ends := map[string]int{}, map[string]int{}
+	for _, m := range messages {
+		m = strings.TrimSpace(m)
+		var breaks []int
+		for i := range len(m) {
+			if m[i] == '\n' {
+				breaks = append(breaks, i)
+			}
+		}
+		for n := range min(len(breaks), maxSharedLines) {
+			starts[m[:breaks[n]+1]]++
+			ends[m[breaks[len(breaks)-1-n]:]]++
+		}
+	}
+	longest := func(counts map[string]int) (text string) {
+		for candidate, n := range counts {
+			if float64(n) >= sharedShare*float64(len(messages)) && len(candidate) > len(text) {
+				text = candidate
+			}
+		}
+		return text
+	}
+	before, after = longest(starts), longest(ends)
+	if len(strings.TrimSpace(before))+len(strings.TrimSpace(after)) < minInstructionBytes {
+		return "", ""
+	}
+	return before, after
+}

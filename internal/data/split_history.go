@@ -1,0 +1,116 @@
+package data
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/history"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+)
+
+// ErrAllSeen ends the questions of a SeenFilter that leaves none.
+var ErrAllSeen = errors.New("the model was trained on the prompts of all rows")
+
+// SeenRows counts the evaluated rows whose prompt is in a model's history.
+type SeenRows struct {
+	Seen, Rows int
+	First      string   // the place of the first that is seen
+	Keys       []uint64 // a history of only these finds the same rows
+}
+
+// check counts a row, and reports whether the history has one of its contents.
+func (r *SeenRows) check(h *history.Set, contents []content, where func() string) bool {
+	r.Rows++
+	for _, c := range contents {
+		keys := c.lookupKeys()
+		if i := slices.IndexFunc(keys[:], h.Has); i >= 0 {
+			r.Seen++
+			r.First, r.Keys = cmp.Or(r.First, where()), append(r.Keys, keys[i])
+			return true
+		}
+	}
+	return false
+}
+
+// Describe returns a text such as "3 of 20 task rows (the first is a.jsonl:4)".
+func (r SeenRows) Describe(noun string) string {
+	return fmt.Sprintf("%d of %s (the first is %s)", r.Seen, text.Count(r.Rows, noun), r.First)
+}
+
+// SeenFilter finds the rows of a model's history in the files of a task or of PrepareHeldOut.
+type SeenFilter struct {
+	History  *history.Set
+	Keep     bool // the rows are only counted, as PrepareHeldOut always does
+	SeenRows      // of the last reading
+}
+
+// skips counts a row of a task, and reports whether it is left out. f may be nil.
+func (f *SeenFilter) skips(h promptHasher, d *document) bool {
+	return f != nil && f.check(f.History, h.identify(d).scored, d.where) && !f.Keep
+}
+
+// historyContents returns the forms in which a history has d, once it is trained on, and those by which it is found there.
+func (d placed) historyContents() (trained, scored []content) {
+	if d.Kind != rowdecode.PlainText || d.words == 0 {
+		return d.prompt.trained, d.prompt.scored
+	}
+	whole := content{words: d.words}
+	return append(d.prompt.trained, whole), append(d.prompt.scored, whole)
+}
+
+func addToHistory(h *history.Set, contents []content) {
+	for _, c := range contents {
+		h.Add(c.key(c.system))
+		if c.system != 0 {
+			h.Add(c.key(anySystem))
+		}
+	}
+}
+
+// historyAudit collects the prompts of the training split.
+type historyAudit struct{ set history.Set }
+
+func (a *historyAudit) add(d placed) {
+	if d.isTrained() {
+		trained, _ := d.historyContents()
+		addToHistory(&a.set, trained)
+	}
+}
+
+func (a *historyAudit) finish(r *scanResult) { r.History = a.set.Encode() }
+
+// History returns the prompts of the training split. It is nil for random data, and for data from an index.
+func (d *Data) History() *history.Set {
+	set, _ := history.Parse(d.found().history) // it is nil without any
+	return set
+}
+
+// Seen counts the rows that are not held out because Options.History has their prompts.
+func (d *Data) Seen() SeenRows { return d.found().Seen }
+
+// reportSeen logs the rows that the last scan did not hold out because of the history.
+func (s *split) reportSeen() {
+	if seen := s.seen; seen.Seen > 0 && !s.holdsOutAll() {
+		s.corpus.log("data: not scoring %s, because the model has been trained on their prompts", seen.Describe("held-out row"))
+	}
+}
+
+// encodeContents returns contents for a prompt file.
+func encodeContents(contents []content) string {
+	var b []byte
+	for _, c := range contents {
+		b = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, c.words), c.system)
+	}
+	return string(b)
+}
+
+func decodeContents(encoded string) (contents []content) {
+	for b := range slices.Chunk([]byte(encoded), 16) {
+		contents = append(contents, content{binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:])})
+	}
+	return contents
+}

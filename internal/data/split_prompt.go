@@ -1,0 +1,101 @@
+package data
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+)
+
+// promptHasher identifies the prompt of a row, for the split and for a model's history. The result does not
+// depend on the objective, the layout, the chat template or the fixed text of the prompts.
+type promptHasher struct {
+	fixed  wording
+	common openings
+}
+
+// promptID is what identifies the prompt of a row. It is zero for a row without one.
+type promptID struct {
+	splitKey uint64
+	// trained has the question of each reply. scored has those of them that identify the row.
+	trained, scored []content
+}
+
+// newPromptHasher reads the first rows, to learn what most of them share.
+func (s *split) newPromptHasher(ctx context.Context) promptHasher {
+	fixed := s.findWording(ctx, (*document).asChat)
+	common, _ := s.findOpenings(ctx, func(d *document) *document { return fixed.remove(d.asChat()) })
+	return promptHasher{fixed, common}
+}
+
+func (h promptHasher) identify(d *document) (id promptID) {
+	whole := d.asChat()
+	if whole.Kind == rowdecode.PlainText {
+		return id
+	}
+	bare := h.fixed.remove(whole)
+	turns, worded := bare.turnList(), whole.turnList()
+	first := h.common.firstOwnTurn(turns)
+	for i, t := range turns {
+		if t.prompt == 0 && t.system == 0 {
+			continue
+		}
+		// Another dataset may have the fixed text in its rows.
+		questions := slices.Compact([]content{t.question(), {worded[i].question().words, t.system}})
+		id.trained = append(id.trained, questions...)
+		if i == first || i == len(turns)-1 {
+			id.scored = append(id.scored, questions...)
+		}
+	}
+	if key, ok := h.common.keyOf(turns); ok {
+		id.splitKey = key
+	}
+	return id
+}
+
+func (d *document) turnList() []turn {
+	if d.hashedTurns != nil {
+		return d.hashedTurns
+	}
+	return slices.Collect(d.turns)
+}
+
+// asChat returns d, or a copy in which a rendered chat is messages again, and an unanswered chat has an empty reply.
+func (d *document) asChat() *document {
+	messages := d.Chat.Messages
+	if rendered := d.renderedChat(); rendered != "" {
+		messages = chat.ParseChatML(rendered)
+	} else if d.Kind != rowdecode.Conversation || endsWithTrainedReply(messages) {
+		return d
+	}
+	if !endsWithTrainedReply(messages) {
+		messages = append(slices.Clip(messages), chat.Message{Role: chat.Assistant})
+	}
+	other := *d
+	other.Kind, other.Chat.Messages, other.hashedTurns = rowdecode.Conversation, messages, nil
+	return &other
+}
+
+func endsWithTrainedReply(messages []chat.Message) bool {
+	n := len(messages)
+	return n > 0 && messages[n-1].Role == chat.Assistant && !messages[n-1].NoLoss
+}
+
+// renderedChat returns the text of a row that is in ChatML already, or "". The names of images are lost in such a text.
+func (d *document) renderedChat() string {
+	prompt := d.Prompt
+	if d.Kind == rowdecode.Conversation {
+		prompt, _, _ = onlyUserMessage(d.Chat.Messages)
+	}
+	switch {
+	case d.images != nil || d.continued || d.more:
+		return ""
+	case d.Kind == rowdecode.PlainText && chat.IsChatML(d.Text):
+		return d.Text
+	case chat.IsChatML(prompt):
+		return prompt + strings.TrimSpace(d.Text)
+	}
+	return ""
+}

@@ -1,0 +1,98 @@
+package verdict
+
+import (
+	"math"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/base/stats"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
+	"github.com/gofsdp/gofsdp/internal/record"
+)
+
+// supervised returns a run whose held-out loss went from before to after, with that last training loss.
+func supervised(before, after, training float64) *record.Run {
+	r := &record.Run{ExportedStep: 10, Losses: record.LossCheck{Before: before}}
+	r.Data.HeldOutDocuments, r.Data.HeldOutDigest = record.Known[int64](40), "sha256:0"
+	r.Figures.HeldOutLoss, r.Figures.Loss = record.Known(after), record.Known(training)
+	return r
+}
+
+// withTask adds a task of 40 rows with four equally frequent answers, of which so many were right.
+func withTask(r *record.Run, before, after int) *record.Run {
+	const rows = 40
+	right := func(n int) (record.TaskScore, []bool) {
+		each := make([]bool, rows)
+		for i := range n {
+			each[i] = true
+		}
+		return record.TaskScore{Correct: n, Accuracy: float64(n) / rows, Interval: stats.Wilson(n, rows), TopReplyShare: 0.3}, each
+	}
+	was, wasRight := right(before)
+	is, isRight := right(after)
+	change := *score.PairedChange(wasRight, isRight)
+	r.Task = &record.Task{Examples: rows, MajorityBaseline: 0.25, TopAnswerShare: 0.25, Before: &was, Score: is, Change: &change}
+	return r
+}
+
+func rewarded(before, after float64) *record.Run {
+	at := func(mean float64) *record.HeldOutReward {
+		return &record.HeldOutReward{Prompts: 40, Metrics: record.Metrics{"reward": mean, "reward_std": math.Sqrt(mean * (1 - mean))}}
+	}
+	return &record.Run{GRPO: record.GRPO{Before: at(before), After: at(after)}}
+}
+
+func paired(accuracy, margin float64) *record.Run {
+	r := supervised(0, 0.6, 0.6)
+	r.Figures.HeldOutRewardAccuracy, r.Figures.HeldOutRewardMargin = record.Known(accuracy), record.Known(margin)
+	return r
+}
+
+func TestOf(t *testing.T) {
+	with := func(r *record.Run, change func(*record.Run)) *record.Run {
+		change(r)
+		return r
+	}
+	learned := func() *record.Run { return withTask(supervised(5, 0.1, 0.1), 0, 36) }
+	guessed := func() *record.Run { return withTask(supervised(5, 1, 0.9), 0, 10) }
+	collapse := func(r *record.Run) { r.Task.Score.TopReplyShare = 1 }
+	for name, c := range map[string]struct {
+		run  *record.Run
+		kind Kind
+		says string
+	}{
+		"learned":          {learned(), Better, "best constant reply"},
+		"at chance":        {guessed(), NotBetter, "no higher than that of the best constant"},
+		"as good as ever":  {withTask(supervised(0.1, 0.1, 0.1), 36, 37), NotBetter, "than before training"},
+		"forgot":           {withTask(supervised(0.1, 3, 3), 40, 0), Ruined, "fell from 100.0% before training to 0.0%. Lower train.lr"},
+		"traded a little":  {withTask(supervised(2, 1, 1), 38, 28), NotBetter, "before training"},
+		"collapsed":        {with(guessed(), collapse), Ruined, "one reply"},
+		"constant always":  {with(with(guessed(), collapse), func(r *record.Run) { r.Task.Before.TopReplyShare = 1 }), NotBetter, "constant"},
+		"constant answers": {with(with(learned(), collapse), func(r *record.Run) { r.Task.TopAnswerShare = 0.9 }), Better, ""},
+		"spike, collapse":  {with(with(guessed(), collapse), func(r *record.Run) { r.Losses.Spike = 33 }), Ruined, "spiked to 33"},
+		"spike, recovery":  {with(learned(), func(r *record.Run) { r.Losses.Spike = 33 }), Better, ""},
+		"copy wins": {with(learned(), func(r *record.Run) {
+			r.Task.Copy, r.Task.BaselineReply = map[string]float64{score.Accuracy: 0.95}, record.CopiedInput
+		}), NotBetter, "a copy of the input"},
+		"leaked":          {with(learned(), func(r *record.Run) { r.Data.TaskRows, r.Data.LeakedTaskRows = 40, 36 }), Unknown, "36 of the 40"},
+		"missing history": {with(learned(), func(r *record.Run) { r.Data.History = &record.History{Missing: true} }), Unknown, "not known"},
+		"all rows seen":   {&record.Run{Data: record.Data{History: &record.History{HeldOutRows: 9}}}, Unknown, "all rows"},
+		"lower loss":      {supervised(2, 1.5, 1.2), Better, "2.0000 to 1.5000"},
+		"overfitted":      {supervised(2, 4, 0.1), NotBetter, "2.0000 to 4.0000"},
+		"higher loss":     {supervised(2, 7, 7), Ruined, "rose"},
+		"facts":           {with(supervised(8, 1.3, 0.01), func(r *record.Run) { r.Losses.Guessed = true }), NotBetter, "data.holdout: 0"},
+		"spike, guess": {with(supervised(7, 4, 4), func(r *record.Run) {
+			r.Losses.Spike, r.Losses.AnswerTokens, r.Losses.ClassEntropy = 33, 4, 2
+		}), Ruined, "guess"},
+		"higher reward":  {rewarded(0.2, 0.8), Better, "reward"},
+		"noisy reward":   {rewarded(0.6, 0.4), NotBetter, "reward"},
+		"lost reward":    {rewarded(1, 0), Ruined, "reward fell"},
+		"ranked pairs":   {paired(0.9, 1), Better, "pairs"},
+		"unlucky pairs":  {paired(0.35, -0.01), NotBetter, "pairs"},
+		"reversed pairs": {paired(0.1, -1), Ruined, "pairs"},
+	} {
+		if v := Of(c.run); v.Kind != c.kind || !strings.Contains(v.Reason+". "+v.Advice(), c.says) {
+			t.Errorf("%s: %v. %s\nwant %s, with %q", name, v, v.Advice(), c.kind, c.says)
+		}
+	}
+}

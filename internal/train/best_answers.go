@@ -1,0 +1,56 @@
+package train
+
+import (
+	"math"
+
+	"github.com/gofsdp/gofsdp/internal/data"
+)
+
+const (
+	// Longer answers are free text, whose held-out loss is high even if the model has learned them well.
+	maxShortAnswerTokens = 40
+	// The last step has damaged the model if its training loss is this many times the best held-out loss.
+	damageFactor = 1.5
+)
+
+// shortAnswers tells whether held-out answers can be predicted. Facts cannot: their held-out loss rises as
+// the model learns the others, so it must neither choose a step nor end the run. It is zero for free text.
+type shortAnswers struct {
+	tokens float64 // the mean of the held-out answers
+	limit  float64 // a higher loss per answer, in nats, is no better than a guess
+}
+
+func newShortAnswers(s Settings, d *data.Data) shortAnswers {
+	rows := float64(d.HeldOut.Documents())
+	if !s.Supervised() || rows == 0 || d.HeldOut.IsPlainText() {
+		return shortAnswers{}
+	}
+	targets, _ := countTargets(d.HeldOut, firstPacks(d.HeldOut, 0))
+	tokens := float64(targets) / rows
+	if tokens > maxShortAnswerTokens {
+		return shortAnswers{}
+	}
+	if entropy := d.ClassEntropy(); entropy > 0 { // few rows may beat a guess by luck, at the best of several steps
+		return shortAnswers{tokens, entropy * max(1-2/math.Sqrt(rows), 0.2)}
+	}
+	return shortAnswers{tokens, math.Ln2} // the right answer is then the likeliest
+}
+
+// meanLoss returns that of the best step, per token.
+func (b *bestStep) meanLoss() float64 { return total(b.Losses) / total(b.terms) }
+
+// isGuessing reports whether no step has predicted the held-out answers.
+func (b *bestStep) isGuessing() bool {
+	return b.Step > 0 && b.answers.tokens > 0 && b.meanLoss()*b.answers.tokens > b.answers.limit
+}
+
+// keepsLast reports whether the last step, with that training loss, is exported whatever its held-out loss.
+func (b *bestStep) keepsLast(trainingLoss float64) bool {
+	return b.isGuessing() && trainingLoss <= damageFactor*b.meanLoss()
+}
+
+// ShortAnswers returns the mean tokens of the held-out answers, or 0 if those are free text.
+// guessed says that no evaluated step has predicted them.
+func (r *Run) ShortAnswers() (tokens float64, guessed bool) {
+	return r.best.answers.tokens, r.best.isGuessing()
+}

@@ -1,0 +1,69 @@
+package train
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/history"
+	"github.com/gofsdp/gofsdp/internal/record"
+)
+
+// History has the prompts that a model was trained on before a run. No score of the run rests on them.
+type History struct {
+	Prompts *history.Set // nil if no earlier stage is known
+	// HeldOut has those that apply to the held-out rows. A resumed run keeps its own, and so its fingerprint.
+	HeldOut *history.Set
+	Missing bool // a stage has left none
+}
+
+// MissingHistory explains History.Missing.
+const MissingHistory = "the rows that the model was trained on are not known, because " + history.File +
+	" is only in the run directory, and only since v0.14"
+
+// taskFilter returns the filter for the rows of train.task.path, or nil.
+func (w Work) taskFilter() *data.SeenFilter {
+	if w.History.Prompts.IsEmpty() {
+		return nil
+	}
+	return &data.SeenFilter{History: w.History.Prompts, Keep: w.Data.Allows(data.AllowLeakedRows)}
+}
+
+// checkMinimum rejects a minimum accuracy that trained rows could pass.
+func (r *Run) checkMinimum() error {
+	w, stats := r.Work, r.Data.Stats
+	var problem string
+	switch {
+	case w.Train.Task.MinAccuracy == 0 || w.Data.Allows(data.AllowLeakedRows):
+		return nil
+	case r.task.rows == nil && r.Seen().Seen > 0:
+		return errors.New("train.task.min_accuracy: the model was trained on the prompts of all rows of the task; set train.task.path to new rows")
+	case w.History.Missing:
+		problem = MissingHistory + "; use the model in that directory"
+	case 100*stats.LeakedTask > stats.TaskRows:
+		problem = fmt.Sprintf("the run trains on the prompts of %d of the task's %d rows; set train.task.path to new rows", stats.LeakedTask, stats.TaskRows)
+	default:
+		return nil
+	}
+	return fmt.Errorf("train.task.min_accuracy: %w", data.Refusal(data.AllowLeakedRows, problem))
+}
+
+// Seen counts the held-out and task rows whose prompts are in Work.History.
+func (r *Run) Seen() data.SeenRows {
+	held, task := r.Data.Seen(), r.task.seen
+	return data.SeenRows{Seen: held.Seen + task.Seen, Rows: held.Rows + task.Rows, Keys: slices.Concat(held.Keys, task.Keys)}
+}
+
+func (r *Run) describeHistory(d *record.Data) {
+	h, task := r.Work.History, r.task.seen
+	if h.Prompts == nil && !h.Missing {
+		return
+	}
+	d.History = &record.History{
+		Missing: h.Missing, HeldOutRows: r.Data.Seen().Seen, TaskRows: task.Seen, Keys: history.Format(r.Seen().Keys),
+	}
+	if task.Seen > 0 && r.Work.Data.Allows(data.AllowLeakedRows) { // they are scored
+		d.History.TaskRows, d.TaskRows, d.LeakedTaskRows = 0, task.Rows, max(d.LeakedTaskRows, task.Seen)
+	}
+}
