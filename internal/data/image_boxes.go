@@ -196,7 +196,11 @@ func (r columnReport) reportCoordinates(a boxAudit, total int) {
 		}
 		f.report(log, "warning: "+fault, of, advice)
 	}
-	warn(a.malformed, "a box has no area, so that no reply can match it,", "write its top left and bottom right corner, and not its width and height")
+	checkCorners := checkUnit
+	if !r.settings.checksOutcome() {
+		checkCorners = warn
+	}
+	checkCorners(a.malformed, "a box has no area, so that no reply can match it,", "write its top left and bottom right corner, and not its width and height")
 	checkUnit(a.fractions, "all boxes and points are between 0 and 1",
 		"if those are fractions of the image's sides, convert them with "+set+boxes.Fractions)
 	// The model never sees the original's size, so it could not learn these.

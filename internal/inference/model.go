@@ -184,12 +184,12 @@ func (m Model) PrepareLoss(
 		if s.SequenceLength == 0 {
 			s.SequenceLength = input.defaultLossLength(ctx, s, o.Model)
 		}
-		if s.SequenceLength > o.Model.MaxPositions {
-			return fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", s.SequenceLength, o.Model.MaxPositions)
-		}
 		planEvaluation(o, s.SequenceLength)
 		if set, err = train.OpenHeldOut(ctx, input.settings(s), o.Model, input.tok, log); err == nil {
 			input.dataset, input.images = set, set.Images
+			if s.SequenceLength > maxLossLength(set, o.Model) {
+				return fmt.Errorf("data.sequence_length: %d tokens are more than the model's %d positions (max_position_embeddings)", s.SequenceLength, o.Model.MaxPositions)
+			}
 			o.SharePrefixes, *d = set.HeldOut.SharesPrefixes(), autoplan.Demand{Sequences: set.HeldOut.Packs(), Digest: set.Fingerprint}
 			err = decode.CheckVocabulary(input.tok, set.MaxID, o.Model.Vocab)
 		}

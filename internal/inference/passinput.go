@@ -35,18 +35,27 @@ func (in *passInput) settings(s data.Settings) data.Settings {
 // defaultLossLength returns the sequence length for settings without one. It leaves any error to the reading that follows.
 func (in *passInput) defaultLossLength(ctx context.Context, s data.Settings, cfg model.Config) int {
 	const unit = 64
-	length := trained.DefaultEvalLength
+	length, limit := trained.DefaultEvalLength, cfg.MaxPositions
 	s = in.settings(s)
 	s.SequenceLength, s.LongRows, s.WholeRows = cfg.MaxPositions, "truncate", false
 	if d, err := train.OpenHeldOut(ctx, s, cfg, in.tok, nil); err == nil {
 		defer d.Close() // only read
+		length, limit = min(length, limit), maxLossLength(d, cfg)
 		if d.HeldOut.HasExamples() {
 			for tokens := range d.HeldOut.Lengths() {
 				length = max(length, (int(tokens)+unit-1)/unit*unit)
 			}
 		}
 	}
-	return min(length, cfg.MaxPositions)
+	return min(length, limit)
+}
+
+// maxLossLength is train.Settings.MaxSequenceLength for the rows of an evaluation.
+func maxLossLength(d *data.Data, cfg model.Config) int {
+	if d.HeldOut.HasPairs() && d.LongestSide() <= cfg.MaxPositions {
+		return 2 * cfg.MaxPositions
+	}
+	return cfg.MaxPositions
 }
 
 // newTable sets and returns an empty table for the images of rows with the settings s, or nil if the model reads only text.

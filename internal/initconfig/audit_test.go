@@ -153,6 +153,18 @@ func TestNothingIsLeftOutSilently(t *testing.T) {
 			},
 			stops: true, commands: 2, message: `or without column "subject"`, want: `user Order \d+ lacks its \w+  See`,
 		},
+		"a rendered copy beside a prompt and a response": {
+			row: func(i int) object {
+				return object{"text": fmt.Sprintf("[INST] Lot %d? [/INST] %s", i, fruit(i)), "prompt": fmt.Sprintf("Lot %d?", i), "response": fruit(i)}
+			},
+			message: `the answer from column "response"`, want: `user Lot \d+\?\|`,
+		},
+		"classes beside short texts": {
+			row: func(i int) object {
+				return object{"text": fmt.Sprint("Go to shelf ", i), "category": fruit(i), "room": fruit(i + 1)}
+			},
+			stops: true, commands: 2, message: `to learn column "category"`, want: `user Go to shelf \d+\|`,
+		},
 		"candidates beside a pair": {
 			row: func(i int) object {
 				return object{

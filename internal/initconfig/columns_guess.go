@@ -109,9 +109,9 @@ func (c guesser) chooseExamples(ctx context.Context) error {
 		}
 	case !slices.Contains(set.table.Keys(), "text") || set.names.Image != "": // opening the data reports why it cannot be read
 		return nil
+	case g.Question != "" && g.HasTask && g.Rejected == "" && !slices.Contains(g.Prompt, "text"): // the text is a copy of those columns
 	case g.Rejected != "" || !c.learnsBesideText(ctx, g):
-		c.noteUnread(set.table.Audit(columns.Names{Answers: []string{"text"}}))
-		return nil
+		return c.auditText(ctx)
 	default:
 		sure = sure || len(g.Prompt) == 1 && g.Answer() == "label"
 	}
@@ -126,6 +126,19 @@ func (c guesser) chooseExamples(ctx context.Context) error {
 	c.finder.undecided = exit.User(undecided)
 	c.finder.todo = append(c.finder.todo, undecided.Error())
 	return nil
+}
+
+// auditText checks rows that are read as plain text. It stops init if they may as well be examples with a label.
+func (c guesser) auditText(ctx context.Context) error {
+	a := c.set.table.Audit(columns.Names{Answers: []string{"text"}})
+	label := c.set.table.LabelBeside("text", a.Unread)
+	if label == "" || c.finder.isFixed(c.set, "rows") {
+		c.noteUnread(a)
+		return nil
+	}
+	return fmt.Errorf("cannot tell whether the short texts of %s are a corpus, or prompts whose answer is in another column:\n%s%s\nto train on the text alone:\n  %s",
+		c.set.name(), c.set.table, c.advice(ctx, "to learn "+columnList([]string{label}), columns.Names{Prompt: []string{"text"}, Answers: []string{label}}),
+		c.finder.command(columns.Names{}, c.set.key("rows")+"="+plainText)+c.previewText())
 }
 
 // unreadChatError is undecidedError for a column that has the name of a chat, but not its form.

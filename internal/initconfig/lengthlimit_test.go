@@ -43,6 +43,10 @@ func TestPairNeedsPositionsOnlyForItsLongerSide(t *testing.T) {
 	if _, err := checkRun(t, cfg, 1); err != nil || cfg.Data.SequenceLength < 3000 {
 		t.Errorf("sequences have %d tokens: %v", cfg.Data.SequenceLength, err)
 	}
+	if again, _, err := initialize(t, "model", "rows.jsonl", "train.objective=dpo", "data.long_rows=error"); err != nil ||
+		again.Data.SequenceLength != cfg.Data.SequenceLength {
+		t.Errorf("with the keys of that config, sequences have %d tokens: %v", again.Data.SequenceLength, err)
+	}
 	writePairs(2100)
 	cfg.Data.SequenceLength = 4096
 	if _, err := checkRun(t, cfg, 1); err == nil || !strings.Contains(err.Error(), "the model has 2048 positions") {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/model"
@@ -31,15 +32,15 @@ func (w Work) OpenData(ctx context.Context, cfg model.Config, tok *tokenizer.Tok
 	if !w.Train.KeepsDataOrder {
 		d.Reorder(uint64(w.Train.Seed))
 	}
-	if err := cmp.Or(checkPairPositions(d, cfg), w.Train.limitSteps(d.Train)); err != nil {
+	if err := cmp.Or(checkPairPositions(d, d.Train, cfg), w.Train.limitSteps(d.Train)); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
 }
 
 // checkPairPositions rejects a pair with a side beyond the model's positions, if the sequences are long enough for one.
-func checkPairPositions(d *data.Data, cfg model.Config) error {
-	if !d.Train.HasPairs() || d.Train.Length() <= cfg.MaxPositions {
+func checkPairPositions(d *data.Data, set *pack.Dataset, cfg model.Config) error {
+	if !set.HasPairs() || set.Length() <= cfg.MaxPositions {
 		return nil
 	}
 	if side := d.LongestSide(); side > cfg.MaxPositions {
@@ -53,7 +54,14 @@ func checkPairPositions(d *data.Data, cfg model.Config) error {
 func OpenHeldOut(
 	ctx context.Context, s data.Settings, cfg model.Config, tok *tokenizer.Tokenizer, log func(string, ...any),
 ) (*data.Data, error) {
-	return data.PrepareHeldOut(ctx, s.ForRecurrentModel(cfg.Recurrent()), tok, log)
+	d, err := data.PrepareHeldOut(ctx, s.ForRecurrentModel(cfg.Recurrent()), tok, log)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkPairPositions(d, d.HeldOut, cfg); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	return d, nil
 }
 
 // TaskRows names the rows of the run's task, which its training data must not repeat.

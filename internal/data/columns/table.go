@@ -224,6 +224,21 @@ func (t *Table) MostRowsHave(matches func(key, text string) bool) bool {
 	return 2*n > len(t.sample)
 }
 
+// LabelBeside returns a column with a few recurring values in most rows, if the column text has only short ones. Such rows
+// are likelier to be examples of classification than a corpus. It returns "" if there is none among candidates.
+func (t *Table) LabelBeside(text string, candidates []string) string {
+	const maxBytes = 200
+	if !t.column(text).most(func(v gjson.Result) bool { return len(v.Str) <= maxBytes }) {
+		return ""
+	}
+	for _, path := range candidates {
+		if c := t.column(path); c.holdsLabels() && 2*len(c.filled) > len(c.values) {
+			return path
+		}
+	}
+	return ""
+}
+
 // HasOneRow reports whether the table has a single row.
 func (t *Table) HasOneRow() bool { return len(t.sample) == 1 }
 

@@ -15,6 +15,9 @@ func (s *Sets) UsedRows() (used bitset.Set) {
 // LongestSide returns the most positions that the prompt and one answer of a preference pair need, in either split.
 func (s *Sets) LongestSide() (longest int) {
 	for _, set := range []*Dataset{s.Train, s.HeldOut} {
+		if set == nil { // an evaluation has no training split
+			continue
+		}
 		for _, e := range set.Entries() {
 			longest = max(longest, int(e.First-1+max(e.Branch-e.First, e.Tokens-e.Branch-1)))
 		}

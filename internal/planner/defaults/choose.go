@@ -45,6 +45,9 @@ func (c *Chooser) prepareFirstReading(ctx context.Context) error {
 	s.SequenceLength = maxLength
 	if !c.cfg.Train.Generates() {
 		s.SequenceLength = min(maxLength, c.Model.Config.MaxPositions)
+		if c.fixed[longRowsKey] && !c.cutsOutliers() { // a pair that exceeds this length would stop the survey
+			s.SequenceLength = min(maxLength, c.cfg.Train.MaxSequenceLength(c.Model.Config))
+		}
 		s.SharePrefixes = (s.SharePrefixes || !c.fixed[sharePrefixesKey]) && !c.cfg.Train.MeansExamples()
 		s.WholeRows = false // the survey needs the lengths of documents, not of their pieces
 		s.EmptyAnswers = c.EmptyAnswers()

@@ -14,7 +14,7 @@ const promptRoom = 256
 func (c *Chooser) growLength(needed, rounded int) int {
 	d := &c.cfg.Data
 	if c.cfg.GrowsSequences() && needed > d.SequenceLength {
-		length := min(rounded, d.MaxSequenceLength, c.Model.Config.MaxPositions)
+		length := min(rounded, d.MaxSequenceLength, c.cfg.Train.MaxSequenceLength(c.Model.Config))
 		c.reasons[stepsize.LengthKey] = fmt.Sprintf("raised from %d, to hold the longest row", d.SequenceLength)
 		c.binding.SetBy("the derived value", fmt.Sprint(stepsize.LengthKey, "=", length))
 	}
