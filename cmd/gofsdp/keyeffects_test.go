@@ -146,13 +146,17 @@ func (j *keyJob) tryAlone(key string, trial keyTrial, refusal string) (effect st
 
 // expand replaces the words of keyTrials that depend on the objective.
 func (j *keyJob) expand(assignments []string) (expanded []string) {
-	words := map[string]string{"ANSWERS": "data.template.completion={{a}}", "LARGE_BATCH": "train.batch=8", "NO_THINKING": ""}
+	words := map[string]string{"ANSWERS": "data.template.completion={{a}}", "LARGE_BATCH": "train.batch=8", "NO_THINKING": "", "NO_GUESSING": ""}
+	words["BEST_IS_EARLY"] = "run.checkpoint.checkpoint_score_order=max" // the loss falls
 	other := "dpo"
 	switch j.objective {
+	case "sft":
+		words["NO_GUESSING"] = withText // short answers that the model cannot predict stop no run
 	case "dpo":
 		words["ANSWERS"], other = "data.template.chosen={{a}} data.template.rejected={{b}}", "sft"
 	case "grpo":
 		words["LARGE_BATCH"] = "train.grpo.prompts_per_step=4"
+		words["BEST_IS_EARLY"] = withDecay + " train.export_best=true" // the reward falls
 		words["NO_THINKING"] = "train.grpo.enable_thinking=false"
 	}
 	for _, a := range assignments {
