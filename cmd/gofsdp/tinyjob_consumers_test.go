@@ -315,7 +315,7 @@ func (r *tinyJob) secondStage() consumer {
 
 // secondStageKeys are those that a user repeats in a second stage, to train the same parts on the same rows.
 // It inherits the prompts and the limits of images and videos.
-const secondStageKeys = `data.loss data.long_rows data.bad_rows data.chat_rendering data.images.coordinates
+const secondStageKeys = `data.loss data.long_rows data.min_kept data.bad_rows data.chat_rendering data.images.coordinates
 	train.precision train.lora.base train.vision.train`
 
 // firstEvaluation returns a metric of a run's step 0.
