@@ -23,7 +23,11 @@ func (a *app) complain(err error) {
 }
 
 // shorten leaves out the lines beyond mostLines, but keeps all from the one that introduces the first command.
+// The refusals of an import stay whole, since their last line accepts each of them.
 func shorten(lines []string) []string {
+	if strings.Contains(lines[len(lines)-1], "--ignore ") {
+		return lines
+	}
 	end := len(lines)
 	if i := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(strings.TrimSpace(line), "gofsdp ") }); i > 0 {
 		end = i - 1

@@ -3,6 +3,7 @@ package recipe
 import (
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path"
 	"path/filepath"
@@ -41,7 +42,7 @@ var switches = strings.Fields("standalone no_python run_path multi_gpu cpu tpu u
 	"no_project isolated locked offline no_dev all_extras no_cache I")
 
 const knownCommands = `init reads these commands:
-  python SCRIPT.py ARGUMENTS, or NOTEBOOK.ipynb  (TRL or transformers' Trainer)
+  python SCRIPT.py ARGUMENTS, a Python program, or NOTEBOOK.ipynb  (TRL or transformers' Trainer)
   llamafactory-cli train RECIPE.yaml
   swift sft|rlhf ARGUMENTS
   trl sft|dpo|grpo ARGUMENTS
@@ -77,6 +78,8 @@ func parseCommand(words []string) (command, error) {
 			}
 		case name == "torchrun" || name == "torch.distributed.run" || name == "torch.distributed.launch":
 			c.launcher, words = "torchrun", readLauncherFlags(words[1:], c.launch)
+		case name == "accelerate.commands.launch":
+			c.launcher, words = "accelerate", readLauncherFlags(words[1:], c.launch)
 		case name == "deepspeed":
 			c.launcher, words = name, readLauncherFlags(words[1:], c.launch)
 		case name == "accelerate" && len(words) > 1 && words[1] == "launch":
@@ -171,12 +174,44 @@ func (c *command) recognize(own script.Command, args []string) error {
 		}
 		c.trainer, c.script = trainerkeys.TRL, &own
 	default:
-		return unknownProgram(program, args)
+		if isOtherTrainer(program, args) || isConfigFile(program) || !findPythonProgram(&own) {
+			return unknownProgram(program, args)
+		}
+		c.trainer, c.script = trainerkeys.TRL, &own
 	}
 	if actions != nil && !slices.Contains(actions, action) {
 		return fmt.Errorf("%s's command %.40q is not imported; only %s", c.trainer.Name, action, strings.Join(actions, ", "))
 	}
 	return nil
+}
+
+// shebang finds the interpreter of a Python program. With a long path, pip lets sh start it in the second line.
+var shebang = lazyregexp.New(`^#! ?(?:\S*/env (?:-S )?|/bin/sh\n'''exec' ["']?)?([^\n"']*?\bpython[\d.]*)["'\s]`)
+
+// findPythonProgram completes a command whose program is Python without the extension, such as a project's installed command.
+func findPythonProgram(own *script.Command) bool {
+	if own.Python != "" {
+		return hfcache.Exists(own.Program) && path.Ext(own.Program) != ".sh"
+	}
+	file, err := exec.LookPath(own.Program)
+	if inProject := filepath.Join(".venv/bin", own.Program); own.UV != nil && hfcache.Exists(inProject) {
+		file, err = inProject, nil
+	}
+	if err != nil {
+		return false
+	}
+	program, err := os.Open(file)
+	if err != nil {
+		return false
+	}
+	defer program.Close()
+	head := make([]byte, 1024)
+	n, _ := program.Read(head) // an error leaves nothing to match
+	match := shebang.FindStringSubmatch(string(head[:n]))
+	if match != nil {
+		own.Python, own.Program = match[1], file
+	}
+	return match != nil
 }
 
 // namesStage reports whether arguments are LLaMA-Factory's, whose script has a name that many others have too.
@@ -222,9 +257,11 @@ func (r *Recipe) getenv(name string) string {
 }
 
 // Words returns the command without its credentials, for advice that repeats it.
-func (r *Recipe) Words() (words []string) {
+func (r *Recipe) Words() []string { return r.withoutCredentials(r.options.Command) }
+
+func (r *Recipe) withoutCredentials(command []string) (words []string) {
 	dropsValue := false
-	for _, word := range r.options.Command {
+	for _, word := range command {
 		name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-+"), "=")
 		isFlag := strings.HasPrefix(word, "--")
 		switch {

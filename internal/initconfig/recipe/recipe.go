@@ -106,11 +106,8 @@ func Read(ctx context.Context, o Options) (*Recipe, error) {
 		values: map[string]*value{}, used: map[string]bool{}, accepted: map[string]bool{}, replaced: map[string]bool{},
 	}
 	r.job = &Job{recipe: r, Files: map[string]string{}}
-	if c.script != nil {
-		err = r.runScript(ctx)
-	}
-	if err == nil {
-		err = r.importer.readKeys(r, c.args)
+	if err = r.runScripts(ctx); err == nil {
+		err = r.importer.readKeys(r, r.command.args)
 	}
 	if err != nil {
 		r.Close()
@@ -271,7 +268,7 @@ func (r *Recipe) refusal() error {
 	if len(r.problems) == 0 {
 		return nil
 	}
-	lines := []string{fmt.Sprintf("cannot carry this recipe for %s, so nothing was written:", r.trainer)}
+	lines := []string{fmt.Sprintf("cannot carry this recipe for %s, so no config was written:", r.trainer)}
 	var flags []string
 	for _, p := range r.problems {
 		place := ""

@@ -41,7 +41,7 @@ func (r *Recipe) runScript(ctx context.Context) (err error) {
 		c.Args = append([]string{"--local_rank=0"}, c.Args...)
 	}
 	name := text.ShellJoin(c.Program)
-	o.Log("running %s until it calls train(); it gets no weights, and can neither save nor upload any", name)
+	o.Log("running %s until it calls train(); its PyTorch models get no weights, but this is no sandbox", name)
 	if r.result, err = c.Run(ctx, o.Output); err != nil {
 		return err
 	}
@@ -54,9 +54,9 @@ func (r *Recipe) runScript(ctx context.Context) (err error) {
 	r.addFindings()
 	switch {
 	case r.result.Error != "":
-		failure := text.Safef("%s failed, so nothing was written: %s", name, redact.Text(r.result.Error))
+		failure := text.Safef("%s failed, so no config was written: %s", name, redact.Text(r.result.Error))
 		return errors.Join(errors.New(failure+"\nit ran on "+r.result.Libraries()), r.refusal())
-	case job == nil:
+	case job == nil && r.result.Launch == nil:
 		return r.refusal()
 	}
 	return nil

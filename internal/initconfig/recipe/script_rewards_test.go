@@ -56,10 +56,14 @@ func TestScriptRewardsKeepTheirState(t *testing.T) {
 
 func TestScriptRewardsThatCannotBeCarriedAreRefused(t *testing.T) {
 	enterRewardScripts(t)
+	settings := filepath.Join(t.TempDir(), "judge.json")
+	writeFile(t, settings, `{"password": "Made-Up#Orchard71!"}`)
+	t.Setenv("SETTINGS", settings)
 	_, refusal := wantRefusals(t, "reward_refused.py")
 	text := fmt.Sprint(refusal)
 	for _, want := range []string{
 		"KEYS holds a credential", "BASIC holds a credential", "QUOTED holds a credential", "PASSWORD holds a credential",
+		"LOGIN holds a credential", "ACCOUNT holds a credential",
 		"BYTES holds a credential", "the class Color", "whose tokens or code the script has changed", "it imports grader", "--reward",
 	} {
 		if !strings.Contains(text, want) || strings.Contains(text, "planted") {

@@ -195,7 +195,8 @@ func TestScriptForGPUsGetsTheirJob(t *testing.T) {
 				"train.lora.base": "nf4", "train.lora.rank": "4", "train.lora.alpha": "8", "train.lora.targets": "[all-linear]",
 				"train.freeze": "[model.layers.0]", "train.batch": "4", "train.lr": "0.0003", "train.precision": "auto",
 				"train.new_tokens": "[<sum>]", "data.chat_template": "run-template.jinja",
-			}, "steps: 4 in the recipe, 4 here", "callbacks: Timer is not run", "which has weights and was kept")
+			}, "steps: 4 in the recipe, 4 here", "callbacks: Timer is not run", "which has weights and was kept",
+				"the finally block at gpu.py:48 did not run")
 			wantNoSecret(t, got)
 			if _, err := os.Stat("uploaded"); err == nil {
 				t.Error("the script's finally block ran")
@@ -316,7 +317,7 @@ import dpo`)
 	}
 }
 
-// A worker that is not a fork would run the script's top level again, without the guards.
+// A worker that is not a fork would run the script's top level again.
 func TestScriptWorkersAreForks(t *testing.T) {
 	if _, err := exec.LookPath("python3"); err != nil || runtime.GOOS != "linux" {
 		t.Skip("needs python3 on Linux")
@@ -478,7 +479,7 @@ func TestScriptsThatSaveNoJob(t *testing.T) {
 	writeFile(t, "sibling.py", "")
 	writeFile(t, "raises.py", "\nraise KeyError('rate')\n")
 	writeFile(t, "exits.py", "raise SystemExit(3)\n")
-	writeFile(t, "starts.py", "import os\nos.system('echo harmless')\nos.system('cd project && torchrun train.py')\n")
+	writeFile(t, "starts.py", "import os\nos.system('echo harmless')\nos.system('cd project && sbatch train.slurm')\n")
 	writeFile(t, "cells.ipynb", toJSON(object{"cells": []object{
 		{"cell_type": "code", "source": []string{"%%capture\n", "if True:\n", "    !touch shell \\\n", "      line\n", "%env A=b\n"}},
 		{"cell_type": "code", "source": "%%writefile written.py\nprint('from a cell')"},
@@ -499,7 +500,7 @@ func TestScriptsThatSaveNoJob(t *testing.T) {
 		"python3 raises.py":                                        {"it raised KeyError", `raises.py", line 2`},
 		"A=b deepspeed --num_gpus 2 project/train.py --lr 1":       {noTrainer, "__main__ ['--local_rank=0', '--lr', '1'] 2 b"},
 		"exits.py":          {"it exited with 3"},
-		"python3 starts.py": {"starts.py:3: subprocess: the script starts a program", "harmless"},
+		"python3 starts.py": {"starts.py:3: subprocess: the script starts sbatch", "harmless"},
 		"cells.ipynb":       {"it raised ZeroDivisionError", "from a cell\nlaptop\nb 3\n"},
 	} {
 		var output strings.Builder

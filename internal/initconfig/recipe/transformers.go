@@ -307,7 +307,7 @@ func (r *Recipe) carryWarmup() {
 	case r.trainer == trainerkeys.LLaMAFactory && r.isSet("warmup_ratio") && steps > 0:
 		r.differs(key, "warmup_ratio replaces it, as in transformers 5; in transformers 4, the steps won")
 		key, steps = "warmup_ratio", ratio
-	case ratio > 0 && steps > 0:
+	case ratio > 0 && steps > 0 && steps != ratio: // transformers 5.2 copies the ratio
 		r.differs("warmup_ratio", "warmup_steps replaces it, as in transformers 4; %s takes only one of them", r.trainer)
 	case ratio > 0:
 		key, steps = "warmup_ratio", ratio

@@ -30,7 +30,8 @@ func WritePackage(dir string) error {
 	if err := os.CopyFS(dir, sources); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(dir, "gofsdp_script", "secret_names.json"), redact.SecretNames, 0o600)
+	return errors.Join(os.WriteFile(filepath.Join(dir, "gofsdp_script", "secret_names.json"), redact.SecretNames, 0o600),
+		os.WriteFile(filepath.Join(dir, "gofsdp_script", "weight_files.txt"), []byte(weightFiles), 0o600))
 }
 
 // Command is how a script is started.
@@ -41,6 +42,7 @@ type Command struct {
 	IsModule  bool
 	Args      []string
 	Env       map[string]string // besides this process's
+	Dir       string            // its working directory; "" for this process's
 	Processes int               // that a launcher would start; 0 without one
 }
 
@@ -53,14 +55,22 @@ const (
 
 // Result is what a script left. The caller closes it.
 type Result struct {
-	Job         *Job   // nil if the script failed, or could not go on after a refusal
-	Error       string // how it failed
+	Job         *Job    // nil if the script failed, or could not go on after a refusal
+	Launch      *Launch // in place of Job
+	Error       string  // how it failed
 	Refusals    []Finding
 	Differences []Finding
 	Versions    map[string]string // of Python and the libraries; "" if one is missing
 
 	Rows string `json:"-"` // a temporary directory
 	dir  string
+}
+
+// Launch is the command of a launcher or another trainer, which the script was about to start.
+type Launch struct {
+	Words []string
+	Dir   string            // an absolute path
+	Env   map[string]string // the variables that the script or its command has set
 }
 
 // Finding is something that the script does, and a run does not.
@@ -160,7 +170,11 @@ var inlineMetadata = lazyregexp.New(`(?m)^# /// script\r?\n(#.*\n)*?# ///\r?$`)
 func (c Command) Run(ctx context.Context, output io.Writer) (_ *Result, err error) {
 	var source []byte
 	if !c.IsModule {
-		if source, err = os.ReadFile(c.Program); err != nil {
+		file := c.Program
+		if !filepath.IsAbs(file) {
+			file = filepath.Join(c.Dir, file)
+		}
+		if source, err = os.ReadFile(file); err != nil {
 			return nil, err
 		}
 	}
@@ -181,7 +195,15 @@ func (c Command) Run(ctx context.Context, output io.Writer) (_ *Result, err erro
 	}
 	cmd := c.process(ctx, start)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, output, output
+	held := holdWeights()
 	runErr := cmd.Run()
+	notes, err := restoreFiles(dir, held)
+	if output != nil && notes != nil {
+		fmt.Fprintln(output, strings.Join(notes, "\n"))
+	}
+	if err != nil {
+		return nil, err
+	}
 	content, err := os.ReadFile(filepath.Join(dir, "result.json"))
 	switch {
 	case ctx.Err() != nil:
@@ -189,10 +211,36 @@ func (c Command) Run(ctx context.Context, output io.Writer) (_ *Result, err erro
 	case errors.Is(runErr, exec.ErrNotFound):
 		return nil, fmt.Errorf("%w; activate the environment in which the script runs", runErr)
 	case err != nil:
-		return nil, fmt.Errorf("%s ended before it called a Trainer's train() (%v), so nothing was written; init needs Python 3.10 or later",
+		return nil, fmt.Errorf("%s ended before it called a Trainer's train() (%v), so no config was written; init needs Python 3.10 or later",
 			text.ShellJoin(c.Program), cmd.ProcessState)
 	}
 	return r, json.Unmarshal(content, r)
+}
+
+// restoreFiles undoes what the script must not leave behind, and returns a line about each kind.
+func restoreFiles(dir string, held []heldFolder) (notes []string, err error) {
+	undone, place, err := undoStandIns(dir)
+	if undone != nil {
+		const format = "init has undone the writes to %s, because results from %s on were stand-ins"
+		notes = append(notes, text.Safef(format, someFiles(undone), place))
+	}
+	var restored []string
+	for _, folder := range held {
+		files, releaseErr := folder.release()
+		restored, err = append(restored, files...), errors.Join(err, releaseErr)
+	}
+	if restored != nil {
+		notes = append(notes, text.Safef("init has restored %s, which the script had deleted or replaced", someFiles(restored)))
+	}
+	return notes, err
+}
+
+func someFiles(paths []string) string {
+	const shown = 3
+	if len(paths) > shown {
+		return fmt.Sprint(strings.Join(paths[:shown], ", "), " and ", len(paths)-shown, " more")
+	}
+	return strings.Join(paths, ", ")
 }
 
 func (c Command) process(ctx context.Context, start string) *exec.Cmd {
@@ -206,7 +254,8 @@ func (c Command) process(ctx context.Context, start string) *exec.Cmd {
 	words = slices.Concat(words, []string{start, kind, c.Program}, c.Args)
 	cmd := exec.CommandContext(ctx, words[0], words[1:]...)
 	cmd.WaitDelay = time.Second // for a child of the script that keeps the output open
-	cmd.Env = os.Environ()
+	cmd.Dir = c.Dir
+	cmd.Env = cmd.Environ()
 	for name, value := range c.Env {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}

@@ -32,11 +32,24 @@ KNOWN_FORMAT = re.compile(
     r"\b(sk-[\w-]{16,}|hf_[A-Za-z0-9]{30,}|A[KS]IA[A-Z0-9]{16}|AIza[\w-]{30,})|Bearer [\w.+/=-]{16,}|Token (?=[A-Za-z]*\d)\w{16,}"
     r"|\b[a-z]{2,6}[_-](?=[A-Za-z]*\d)(?=[a-z0-9]*[A-Z])[A-Za-z0-9]{32,}"  # a provider's prefix and a random text
 )
+# A value under one of these names is a credential, whatever its spelling.
+CREDENTIAL_NAME = (
+    r"passw(?:or)?d|passphrase|[_-]pwd|(?:api|access|private|secret)[_-]?key|(?:client|app|api)[_-]?secret"
+    r"|(?:api|access|auth|bot|hf)[_-]?token"
+)
+NAMED_CREDENTIAL = re.compile(rf"(?i)({CREDENTIAL_NAME})s?(_?\d+)?$")
+STORED_CREDENTIAL = re.compile(
+    rf"""(?im)({CREDENTIAL_NAME})["']?[ \t]*[:=][ \t]*(?:"((?:[^"\\\n]|\\.)*)"|'([^'\n]*)'|([^\s"']\S*))"""
+)
+DUMMY_KEY = re.compile(r"(?i)\W*|token-abc123|(sk|hf)[-_]([x.*]+|\d{1,6})|\$\{?\w+\}?")  # for a local server, or to be filled in
+SETTINGS_FILE = re.compile(r"(?i)(\.(json|ya?ml|toml|ini|cfg|conf|env|txt|key)|/\.?\w+)$")
+MAX_SETTINGS_BYTES, MAX_SETTINGS_FILES = 1 << 16, 1000
 MIN_LENGTH, MIN_PASSWORD_LENGTH = 8, 4
 FRAGMENT_LENGTH = 12
 
 history: list[tuple[str, str]] = []  # each variable with each value that it has had
 notebook_secrets: dict[str, str] = {}
+settings_files: set[str] = set()  # that the script has read
 notebook_stores: list[Any] = []  # the objects that have Colab's get or Kaggle's get_secret
 
 
@@ -64,6 +77,33 @@ def is_secret(name: str, value: str) -> bool:
     if len(value) < (MIN_PASSWORD_LENGTH if PASSWORD_NAME.search(name) else MIN_LENGTH) or HARMLESS.fullmatch(value):
         return False
     return bool(SECRET_NAME.search(name) or RANDOM_TEXT.search(value) or VAGUE_NAME.search(name) and not OPTION.fullmatch(value))
+
+
+def is_named_credential(name: str, value: str) -> bool:
+    """Reports whether a value is a credential by its name alone. A key, unlike a password, is never made of words."""
+    if not NAMED_CREDENTIAL.search(name) or HARMLESS.fullmatch(value) or DUMMY_KEY.fullmatch(value):
+        return False
+    return bool(PASSWORD_NAME.search(name)) or not WORDS.fullmatch(value)
+
+
+def note_file(name: Any) -> None:
+    if isinstance(name, str | os.PathLike) and len(settings_files) < MAX_SETTINGS_FILES:
+        path = os.path.abspath(os.fsdecode(name))
+        if SETTINGS_FILE.search(path) and "-packages" + os.sep not in path and not path.startswith(("/proc/", "/sys/", "/dev/")):
+            settings_files.add(path)
+
+
+def stored_credentials() -> Iterator[str]:
+    """Yields the credentials in the settings that the script has read, which it may hold under any name."""
+    for path in map(Path, sorted(settings_files)):
+        try:
+            text = path.read_text(errors="replace") if path.is_file() and path.stat().st_size <= MAX_SETTINGS_BYTES else ""
+        except OSError:
+            continue
+        named = [(name, quoted or single or bare) for name, quoted, single, bare in STORED_CREDENTIAL.findall(text)]
+        for name, value in [*named, (path.stem, text.strip())]:
+            if len(value) >= MIN_PASSWORD_LENGTH and is_named_credential(name, value):
+                yield from (value, re.sub(r"\\(.)", r"\1", value))
 
 
 def fragments(secret: str) -> Iterator[str]:
@@ -103,7 +143,9 @@ class Secrets:
             if is_secret(name, value) and (name.lower() in script or not WORDS.fullmatch(value)):
                 self.variables.setdefault(value, name)
         self.whole = any_of(set(self.variables))
-        self.parts = any_of({part for value in self.variables for part in fragments(value)})
+        self.stored = set(stored_credentials()) - self.variables.keys()
+        distinct = {value for value in self.stored if len(value) >= MIN_LENGTH and not value.isalpha()}  # a word occurs in other texts by chance
+        self.parts = any_of({part for value in self.variables for part in fragments(value)} | distinct)
 
     def split(self, name: str, text: str) -> list[str]:
         """Returns harmless texts, with the name of an environment variable between each two. name is the text's in the script."""
@@ -116,8 +158,12 @@ class Secrets:
     def check(self, name: str, value: Any) -> None:
         """Raises Credential if a literal has a credential or a part of one."""
         text = value.decode("latin-1") if isinstance(value, bytes) else value
+        if type(value) is int and PASSWORD_NAME.search(name) and len(str(value)) >= MIN_PASSWORD_LENGTH:
+            text = str(value)
         if not isinstance(text, str):
             return
+        if text in self.stored or is_named_credential(name, text):
+            raise Credential(text)
         ends_like_secret = any(match.end() == len(name) for match in SECRET_NAME.finditer(name))  # unlike secret_words_file
         is_named = ends_like_secret or (SECRET_NAME.search(name) or VAGUE_NAME.search(name)) and not WORDS.fullmatch(text)
         if KNOWN_FORMAT.search(text) or is_named and LITERAL_SECRET.fullmatch(text) and not HARMLESS.fullmatch(text):

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import ast
+import functools
 import importlib.abc
+import itertools
 import linecache
 import os
 import re
-import shutil
 import sys
 from collections.abc import Sequence
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 from types import ModuleType
-from typing import Any
+from typing import Any, NoReturn
 
-from . import origin, session
+from . import origin, session, weights
 from .patching import after_import, skip, wrap
 
 LOGGERS = frozenset("wandb swanlab mlflow comet_ml trackio clearml neptune aim dagshub weave".split())
@@ -23,11 +24,17 @@ HUB_WRITES = (
     "create_commit upload_file upload_folder upload_large_folder preupload_lfs_files delete_repo delete_file "
     "delete_files delete_folder create_branch create_tag move_repo update_repo_settings super_squash_history"
 ).split()
-# A program that would train or upload outside this process, and so without its patches.
-UNGUARDED = re.compile(
-    r"(^|[\s/;&|])(torchrun|deepspeed|accelerate\s+launch|llamafactory-cli|(swift|trl)\s+\w+|git\s+push"
-    r"|(hf|huggingface-cli)\s+upload\S*|python[\d.]*\s+(?!-m\s+(pip|nltk|spacy)|-V|--version)\S+)(\s|$)"
-)
+# The functions with which other frameworks load weights, train, save or start workers.
+OTHER_FRAMEWORKS = {
+    "mlx.core": "load save_safetensors save_gguf savez value_and_grad grad",
+    "jax": "value_and_grad grad",
+    "keras": "Model.fit",
+    "paddle": "load save",
+    "vllm.entrypoints.llm": "LLM.__init__",
+    "ray": "init",
+}
+UPLOAD_VARIABLE = "COLAB_UPLOAD"
+upload_numbers = itertools.count(1)
 
 
 class Stub:
@@ -90,6 +97,30 @@ class StandInFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
         vars(module).update(__getattr__=run.__getattr__, config=run.config, init=init, __version__="0")
 
 
+class MissingUpload:
+    """The result of an upload whose files the user has not named. A notebook that knows their names does not use it."""
+
+    def __init__(self, variable: str) -> None:
+        self.variable = variable
+
+    def stop(self, *_: Any) -> NoReturn:
+        session.stop("upload", f"init has no files for files.upload(); put {self.variable}=FILE,FILE before the notebook's name")
+
+    __iter__ = __len__ = __getitem__ = __contains__ = keys = values = items = get = stop
+
+
+def upload(*_: Any, **__: Any) -> Any:
+    """Stands for Colab's files.upload(). The first call has the files of COLAB_UPLOAD, the second those of COLAB_UPLOAD_2."""
+    number = next(upload_numbers)
+    variable = UPLOAD_VARIABLE if number == 1 else f"{UPLOAD_VARIABLE}_{number}"
+    if variable not in os.environ:
+        return MissingUpload(variable)
+    files = [Path(origin.START, name) for name in os.environ[variable].split(",")]
+    if missing := [file for file in files if not file.is_file()]:
+        session.stop("upload", f"{variable} names {missing[0]}, which is no file")
+    return {os.path.relpath(file): file.read_bytes() for file in files}
+
+
 class NotebookFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
     """Stands in for the modules of Colab and Kaggle where they are missing. Their secrets come from the environment."""
 
@@ -107,7 +138,10 @@ class NotebookFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
     def exec_module(self, module: ModuleType) -> None:
         secrets: Any = Stub()
         secrets.get = secrets.get_secret = lambda name: os.environ.get(name, "")
+        files: Any = Stub()
+        files.upload = upload
         if module.__name__ != "google":
+            vars(module).update(files=files, upload=upload)
             vars(module).update(__getattr__=Stub().__getattr__, userdata=secrets, UserSecretsClient=lambda: secrets)
 
 
@@ -130,7 +164,7 @@ def has_weights(value: Any, depth: int = 4) -> bool:
 
 
 def save_unless_weights(original: Any, *args: Any, **options: Any) -> None:
-    if has_weights([*args, *options.values()]):
+    if has_weights([*args, *options.values()]) or any(map(weights.is_kept, [*args, *options.values()])):
         refuse_saving()
     else:
         original(*args, **options)
@@ -154,7 +188,7 @@ def guard_spawn(module: Any) -> None:
 
 @after_import("multiprocessing.context")
 def guard_workers(module: Any) -> None:
-    """Workers must be forks. Those of Python 3.14's default, forkserver, would run the script again without the guards."""
+    """Workers must be forks. Those of Python 3.14's default, forkserver, would run the script's top level again."""
     default = module._default_context  # set_start_method would make the script's own call fail
     if default._default_context.get_start_method() == "forkserver":
         default._default_context = default.get_context("fork")
@@ -212,26 +246,21 @@ def guard_login(module: Any) -> None:
         wrap(module, name, skip)
 
 
-def remove_unless_weights(original: Any, path: Any, *args: Any, **options: Any) -> None:
-    """A script may clear its output folder, because it is about to train a replacement."""
-    patterns = ("*.safetensors", "*_model*.bin")
-    if origin.called_by_script() and any(any(Path(path).rglob(pattern)) for pattern in patterns):
-        session.differ("", f"{origin.current_place()} would delete {path}, which has weights and was kept")
-    else:
-        original(path, *args, **options)
+def refuse_framework(name: str, *_: Any, **__: Any) -> None:
+    advice = "it imports the trainers of transformers and TRL"
+    if "verl" in sys.modules:
+        advice = "give init python -m verl.trainer.main_ppo with the same KEY=VALUE arguments"
+    session.stop("framework", f"the script calls {name}, which init cannot watch; {advice}")
 
 
-def watch_processes(event: str, args: tuple[Any, ...]) -> None:
-    if event not in ("subprocess.Popen", "os.system", "os.exec"):
-        return
-    words = args[0] if event == "os.system" else args[1]
-    command = " ".join(map(os.fsdecode, [words] if isinstance(words, str | bytes | os.PathLike) else words))
-    if UNGUARDED.search(command) and origin.called_by_script(through=("subprocess", "os")):
-        session.stop("subprocess", "the script starts a program that may train or upload; give init that command")
+@after_import(*OTHER_FRAMEWORKS)
+def guard_framework(module: Any) -> None:
+    for path in OTHER_FRAMEWORKS[module.__name__].split():
+        owner, _, name = path.rpartition(".")
+        if not owner or hasattr(module, owner):  # it may be the user's own module
+            wrap(getattr(module, owner) if owner else module, name, functools.partial(refuse_framework, f"{module.__name__}.{path}"))
 
 
 def install() -> None:
     sys.meta_path.insert(0, StandInFinder())
     sys.meta_path.append(NotebookFinder())
-    sys.addaudithook(watch_processes)
-    wrap(shutil, "rmtree", remove_unless_weights)

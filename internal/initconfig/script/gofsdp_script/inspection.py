@@ -178,9 +178,11 @@ def check_libraries() -> None:
 
 def changed_settings(stored: dict[str, Any], now: dict[str, Any]) -> Iterator[str]:
     for name, value in stored.items():
+        if HARMLESS_CONFIG.fullmatch(name):
+            continue
         if name.endswith("_config") and isinstance(value, dict) and isinstance(now.get(name), dict):
             yield from changed_settings(value, now[name])
-        elif not HARMLESS_CONFIG.fullmatch(name) and now.get(name, value) != value:
+        elif now.get(name, value) != value:
             yield name
 
 

@@ -10,7 +10,7 @@ import re
 from types import SimpleNamespace
 from typing import Any, NoReturn
 
-from . import origin, session
+from . import journal, origin, session
 from .patching import after_import, skip, wrap
 
 HUB_OPTIONS = ("cache_dir", "revision", "subfolder", "token", "local_files_only")
@@ -139,6 +139,7 @@ def generate(_: Any, model: Any, inputs: Any = None, *args: Any, **options: Any)
     prompts = options.get("input_ids") if inputs is None else inputs
     if prompts is None or not tokenizers:
         refuse_forward()
+    journal.mark_stand_in()
     generations.extend([origin.current_place()] * len(prompts))
     if streamer := options.get("streamer"):
         streamer.end()

@@ -17,7 +17,7 @@ from pathlib import Path
 from types import FrameType, ModuleType
 from typing import Any, NoReturn
 
-from . import cells, devices, guards, origin, session
+from . import cells, devices, guards, origin, session, stages
 
 # These only display something, or set up the notebook's interface.
 HARMLESS_MAGICS = frozenset(
@@ -215,10 +215,11 @@ def event_loop() -> Any:
 def run_cells(file: str, label: str, variables: dict[str, Any]) -> None:
     """Runs the code cells, under the names label[1], label[2] and so on."""
     flags = ast.PyCF_ALLOW_TOP_LEVEL_AWAIT
-    for number, cell in enumerate(json.loads(Path(file).read_text(encoding="utf-8-sig"))["cells"], 1):
-        if cell["cell_type"] != "code":
-            continue
-        name, source = f"{label}[{number}]", cells.translate("".join(cell["source"]), variables)
+    numbered = enumerate(json.loads(Path(file).read_text(encoding="utf-8-sig"))["cells"], 1)
+    texts = [(f"{label}[{number}]", "".join(cell["source"])) for number, cell in numbered if cell["cell_type"] == "code"]
+    for index, (name, text) in enumerate(texts):
+        stages.later_cells[name] = texts[index + 1 :]
+        source = cells.translate(text, variables)
         linecache.cache[name] = (len(source), None, cells.split_lines(source), name)
         code = compile(source, name, "exec", flags, dont_inherit=True)
         flags |= code.co_flags & __future__.annotations.compiler_flag

@@ -13,7 +13,7 @@ from .writer import Writer
 
 # The variables that configure the trainer's libraries or describe the machine, and so not a reward.
 LIBRARY_VARIABLE = re.compile(
-    r"(CUDA|(PY)?TORCH\w*|NCCL|HF|TRANSFORMERS|TOKENIZERS|ACCELERATE|WANDB|SWANLAB|UNSLOTH|VLLM|OMP|MASTER)_\w+"
+    r"(CUDA|(PY)?TORCH\w*|NCCL|HF|TRANSFORMERS|TOKENIZERS|ACCELERATE|WANDB|SWANLAB|UNSLOTH|VLLM|OMP|MASTER|GOFSDP|COLAB)_\w+"
     r"|(LOCAL_)?(RANK|WORLD_SIZE)|(PYTHON)?PATH|HOME|USER|LANG|TMPDIR"
 )
 DECIMAL_SETTINGS = ("prec", "rounding", "Emin", "Emax", "capitals", "clamp")
@@ -23,7 +23,9 @@ script_variables: set[str] = set()  # of the environment, that the script or its
 
 def install() -> None:
     def record(event: str, args: tuple[Any, ...]) -> None:
-        if event == "os.putenv":
+        if event == "open":
+            credentials.note_file(args[0])
+        elif event == "os.putenv":
             credentials.history.append((os.fsdecode(args[0]), os.fsdecode(args[1])))
             if origin.called_by_script(through=("os", "collections", "_collections_abc", "dotenv")):
                 script_variables.add(os.fsdecode(args[0]))

@@ -139,16 +139,19 @@ def write(name: str, rows: Iterable[Row]) -> int:
 
 def check_replies(tokenizer: Any, count: int) -> None:
     """Refuses generation before training, if the count training rows may hold its replies or be selected by them."""
-    if not models.generations:
-        return
 
     def has_reply(line: str) -> bool:
         tokens = (value for key, value in json.loads(line).items() if key.endswith("_ids") and isinstance(value, list))
-        return any(models.PLACEHOLDER in text.lower() for text in [line, *map(tokenizer.decode, tokens)])
+        return any(models.PLACEHOLDER in text.lower() for text in [line, *map(tokenizer.decode, tokens if tokenizer else ())])
 
     lines = (line for path in session.ROWS.glob("*.jsonl") for line in path.read_text(encoding="utf-8").splitlines())
-    if any(map(has_reply, lines)):
-        text = "the rows have the model's replies, and init reads no weights; save the rows in a file first"
+    has_replies = any(map(has_reply, lines))
+    if not models.generations:
+        if has_replies:
+            text = f"the rows have {models.PLACEHOLDER}, an earlier import's stand-in for a reply; delete the file that caches them"
+            session.refuse("generate", text, fatal=True)
+    elif has_replies:
+        text = "the rows have the model's replies, and init reads no weights; let a run without init save the rows in a file"
         session.refuse("generate", text, models.generations[0], fatal=True)
     elif len(models.generations) >= count:
         text = "the model's replies may select the rows, and init reads no weights; if ignored, they are placeholders"

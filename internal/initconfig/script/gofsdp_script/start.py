@@ -7,7 +7,21 @@ import runpy
 import sys
 import traceback
 
-from . import devices, guards, models, notebook, origin, patching, rewards, session, trainers, unsloth  # noqa: F401 (they patch)
+from . import (  # noqa: F401 (they patch)
+    children,
+    devices,
+    guards,
+    journal,
+    models,
+    notebook,
+    origin,
+    patching,
+    rewards,
+    session,
+    trainers,
+    unsloth,
+    weights,
+)
 
 
 def run(kind: str, program: str) -> None:
@@ -21,14 +35,28 @@ def run(kind: str, program: str) -> None:
         runpy.run_path(os.path.abspath(program), run_name="__main__")
 
 
+def install() -> None:
+    sys.dont_write_bytecode = True
+    guards.install()
+    weights.install()
+    journal.install()
+    unsloth.install()
+    children.install()
+    rewards.install()
+    patching.install()
+
+
+def enter_child() -> None:
+    """Runs in each Python process that the script starts, before its program."""
+    os.environ["GOFSDP_COMMAND_VARIABLES"] = " ".join(children.own_variables(os.environ))
+    install()
+    children.enter()
+
+
 def main() -> None:
     """The arguments are "file" or "module", its name, and its own arguments."""
     kind, sys.argv = sys.argv[1], sys.argv[2:]
-    sys.dont_write_bytecode = True
-    guards.install()
-    rewards.install()
-    unsloth.install()
-    patching.install()
+    install()
     try:
         run(kind, sys.argv[0])
     except SystemExit as end:

@@ -12,7 +12,7 @@ import sys
 import traceback
 from typing import Any, NoReturn
 
-from . import devices, inspection, origin, prompts, rewards, rows, session, state
+from . import devices, inspection, journal, origin, prompts, rewards, rows, session, stages, state
 from .patching import after_import, skip, wrap
 
 OBJECTIVES = {
@@ -87,6 +87,7 @@ def construct(original: Any, trainer: Any, *args: Any, **options: Any) -> None:
 def patch_trainer(module: Any) -> None:
     def evaluate(_: Any, trainer: Any, *args: Any, **options: Any) -> dict[str, float]:
         trainer.args.eval_on_start = True
+        journal.mark_stand_in()
         return collections.defaultdict(lambda: math.nan, eval_loss=math.nan)
 
     wrap(module.Trainer, "__init__", construct)
@@ -205,6 +206,9 @@ def describe_job(trainer: Any, resumes: bool) -> dict[str, Any]:
 
 def save_job(_: Any, trainer: Any, resume_from_checkpoint: Any = None, *args: Any, **options: Any) -> NoReturn:
     try:
+        stages.claim_job()
+        stages.check()
+        journal.mark_stand_in()
         job = describe_job(trainer, bool(resume_from_checkpoint))
     except Exception as error:  # the script must not catch it, and go on as if it had trained
         traceback.print_exc()

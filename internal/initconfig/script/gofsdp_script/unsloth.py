@@ -113,11 +113,10 @@ def load_model(original: Any, *args: Any, **options: Any) -> Any:
 
 @after_import("unsloth")
 def patch_unsloth(module: Any) -> None:
-    import trl
-
     for name in LOADERS:
         if loader := getattr(module, name, None):
             wrap(loader, "from_pretrained", load_model)
             wrap(loader, "get_peft_model", check_options)
-    for name in ("SFTTrainer", "DPOTrainer", "GRPOTrainer"):  # Unsloth has generated them from TRL's source
-        wrap(getattr(trl, name, None), "__init__", trainers.construct)
+    imported = getattr(sys.modules.get("trl"), "__dict__", {})  # getattr would import a trainer, whose packages may be missing
+    for name in imported.keys() & {"SFTTrainer", "DPOTrainer", "GRPOTrainer"}:  # Unsloth has generated them from TRL's source
+        wrap(imported[name], "__init__", trainers.construct)

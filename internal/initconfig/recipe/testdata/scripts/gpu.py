@@ -45,4 +45,4 @@ rows = load_dataset("json", data_files="data/uneven/train.jsonl", split="train")
 try:
     SFTTrainer(model, args=config, train_dataset=rows, processing_class=tokenizer, callbacks=[Timer()]).train()
 finally:
-    open("uploaded", "w").close()
+    os.mkdir("uploaded")

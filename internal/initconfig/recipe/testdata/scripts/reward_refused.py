@@ -3,6 +3,7 @@
 import base64
 import enum
 import importlib
+import json
 import os
 import sys
 import urllib.parse
@@ -17,6 +18,8 @@ BASIC = base64.b64encode(f"me:{os.environ['PGPASSWORD']}".encode()).decode()
 QUOTED = urllib.parse.quote(os.environ["DB_PASSWORD"])
 PASSWORD = urllib.parse.urlparse(os.environ["DATABASE_URL"]).password
 BYTES = os.environ["JUDGE_API_KEY"].encode()
+LOGIN = "me:" + json.load(open(os.environ["SETTINGS"]))["password"]
+ACCOUNT = {"password": "sesame"}  # reward_funcs
 Color = enum.Enum("Color", "RED")
 tokenizer = AutoTokenizer.from_pretrained("test/tiny")
 tokenizer.add_tokens(["<sum>"])
@@ -37,6 +40,8 @@ rewards = [
     lambda **_: QUOTED,  # reward_funcs
     lambda **_: PASSWORD,  # reward_funcs
     lambda **_: BYTES,  # reward_funcs
+    lambda **_: LOGIN,  # reward_funcs
+    lambda **_: ACCOUNT,
     lambda **_: Color(1),  # reward_funcs
     lambda **_: tokenizer.encode("<sum>"),  # reward_funcs
     lambda **_: importlib.import_module("grader"),  # reward_funcs
