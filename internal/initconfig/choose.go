@@ -53,7 +53,7 @@ func (vc valueChooser) finish(ctx context.Context, log func(string, ...any)) err
 	}
 	vc.pinRecipe()
 	vc.skipUnseenBadRows()
-	return nil
+	return vc.verifyRecipe(ctx)
 }
 
 // chooseTrainedParts decides between all weights and adapters.

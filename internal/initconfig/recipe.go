@@ -37,6 +37,7 @@ type RecipeOptions struct {
 // imported is the state of an import.
 type imported struct {
 	*recipe.Job
+	recipe    *recipe.Recipe  // nil until it is read
 	flags     Options         // as the user gave them
 	words     []string        // the command without credentials
 	userKeys  map[string]bool // those of --set
@@ -80,7 +81,7 @@ func (db draftBuilder) importRecipe(ctx context.Context, log func(string, ...any
 	if err != nil {
 		return nil, err
 	}
-	defer r.Close()
+	db.imported.recipe = r
 	name, base := r.ModelName()
 	if name == "" {
 		return nil, r.Refusals(errors.New("the recipe names no model; pass it with --model"))
@@ -160,6 +161,9 @@ func (i *imported) writeRows(force bool) error {
 
 // finishFiles undoes writeFiles if init has failed, and otherwise removes what that replaced. Its own errors matter less.
 func (i *imported) finishFiles(failed bool) {
+	if i.recipe != nil {
+		i.recipe.Close()
+	}
 	if !failed {
 		_ = os.RemoveAll(i.oldRows)
 		return
@@ -226,6 +230,14 @@ func (vc valueChooser) pinRecipe() {
 	for _, key := range derive.FindOpen(vc.cfg, vc.binding.Sources()).Defaults {
 		vc.explain(key, "keeps the recipe's job")
 	}
+}
+
+// verifyRecipe compares the finished configuration with what the recipe's trainer did.
+func (vc valueChooser) verifyRecipe(ctx context.Context) error {
+	if vc.imported == nil {
+		return nil
+	}
+	return exit.User(vc.imported.Verify(ctx, train.Work{Model: vc.cfg.Model, Data: vc.cfg.Data, Train: vc.cfg.Train}))
 }
 
 // checkRecipeWarmup is checkWarmup in the recipe's terms.

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config/trainerkeys"
+	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
@@ -41,6 +42,7 @@ type Job struct {
 	hasPartialSteps bool   // the trainer ends each epoch with a smaller step
 	warmupKey       string // the recipe's key for train.warmup
 	differences     []difference
+	verdict         string // of Verify, or ""
 }
 
 // difference is a way in which the job is not the recipe's.
@@ -178,6 +180,9 @@ func (j *Job) Report(steps int) string {
 		about = "about "
 	}
 	fmt.Fprintf(&b, "  batch: %s\n  steps: %s%d in the recipe, %d here\n", j.batch, about, j.steps, steps)
+	if j.verdict != "" {
+		b.WriteString(text.Safef("  %s", redact.Text(j.verdict)) + "\n")
+	}
 	for _, d := range j.differences {
 		fmt.Fprintf(&b, "  differs: %s\n", d)
 	}

@@ -149,12 +149,19 @@ func (r *Recipe) Translate(ctx context.Context, m Model) (*Job, error) {
 	r.dropUnusedThinking()
 	r.leaveOutOwnChoices()
 	r.checkKeys()
+	if r.result == nil { // Job.Verify may refuse more of a script
+		r.checkIgnored()
+	}
+	return r.job, cmp.Or(ctx.Err(), r.refusal())
+}
+
+// checkIgnored rejects a key of --ignore that nothing has refused.
+func (r *Recipe) checkIgnored() {
 	for _, key := range r.options.Ignore {
 		if !r.accepted[r.trainer.Current(key)] && len(r.problems) == 0 {
 			r.fail("--ignore "+key, "the recipe has no such key to refuse; leave out the flag")
 		}
 	}
-	return r.job, cmp.Or(ctx.Err(), r.refusal())
 }
 
 func (r *Recipe) is(scope trainerkeys.Scope) bool { return slices.Contains(r.scopes, scope) }

@@ -168,6 +168,7 @@ func (s pythonScript) translate(ctx context.Context, r *Recipe) {
 	s.carryTokenizer(r)
 	s.carryRows(ctx, r)
 	s.carryParts(r)
+	s.carryVisionRate(r)
 	const key = "router_aux_loss_coef"
 	if r.model.Config.Experts.Count == 0 {
 		r.replaced[key] = true
@@ -175,6 +176,10 @@ func (s pythonScript) translate(ctx context.Context, r *Recipe) {
 		r.differs(key, "there is no load-balancing loss, whereas TRL adds one with the coefficient of the model's config.json")
 	}
 	b := batch{perDevice: r.positive(perDeviceKey), accumulation: r.positive(accumulationKey), gpus: s.GPUs, source: "the script"}
+	if n := s.Rows.PerBatch; n > 0 && n != b.perDevice {
+		r.differs(perDeviceKey, "the trainer's micro-batch has %s, so the run takes that instead", text.Count(n, "row"))
+		b.perDevice = n
+	}
 	if r.command.script.Processes > 0 {
 		_, b.source = r.gpus()
 	} else if s.GPUs == 1 {
@@ -300,13 +305,24 @@ func (s pythonScript) carryRows(ctx context.Context, r *Recipe) {
 	case r.is(trainerkeys.GRPO):
 		r.set("data.template.chat", false, "text gets no chat template, as in TRL")
 		trl{}.carryLength(r)
-	case s.Rows.Packed:
+	case s.Rows.Pack > 0:
 		r.differs("packing", "rows are packed in another way, so a step has somewhat other rows")
-		limit.packs, limit.tokens = true, cmp.Or(r.whole("max_length"), s.Rows.Longest)
+		limit.packs, limit.tokens = true, max(s.Rows.Pack, s.Rows.Longest)
+		if length := r.whole("max_length"); s.packs() && length > limit.tokens {
+			limit.tokens = length
+		}
+		if most := r.model.Config.MaxPositions; s.Rows.Pack > most {
+			r.differs("packing", "a sequence has at most the model's %d positions, whereas the script's packs have %d tokens", most, s.Rows.Pack)
+		}
 		fallthrough
 	default:
 		r.carryLimit(limit)
 	}
+}
+
+// packs reports whether TRL has packed the rows, into sequences of max_length.
+func (s pythonScript) packs() bool {
+	return slices.ContainsFunc(s.Arguments, func(a script.Argument) bool { return a.Name == "packing" && string(a.Value) == "true" })
 }
 
 // carryImageLimits takes those of the script's image processor, and refuses another normalization than the model's.

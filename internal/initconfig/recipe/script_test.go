@@ -128,6 +128,11 @@ func TestScriptsMatchTheirTrainers(t *testing.T) {
 			cfg, err := importScript(t, "python "+c.command)
 			must(t, err)
 			wantImport(t, cfg, nil, "its later code, such as a second stage or an upload, did not run")
+			verdict := twinAgrees
+			if c.release == "unsloth" {
+				verdict = "twin: not checked: Unsloth's kernels need a GPU"
+			}
+			wantImport(t, cfg, nil, verdict)
 			run(t, exec.CommandContext(t.Context(), "python", append([]string{recorder, "step.json"}, splitWords(c.command)...)...))
 			var want struct {
 				Loss, Norm float64
@@ -297,7 +302,7 @@ func TestScriptWithPeftModel(t *testing.T) {
 				got, err := importScript(t, "python peft_model.py "+objective+" "+adapter)
 				must(t, err)
 				want["train.objective"] = objective
-				wantImport(t, got, want)
+				wantImport(t, got, want, ": checked; ")
 			})
 		}
 	}
@@ -440,7 +445,7 @@ func TestScriptWithImagesTrainsGRPO(t *testing.T) {
 	enterScripts(t, "latest")
 	got, err := importScript(t, "python image_rl.py --grpo")
 	must(t, err)
-	wantImport(t, got, map[string]string{"data.images.root": "run-rows/images", "train.grpo.prompts_per_step": "2"})
+	wantImport(t, got, map[string]string{"data.images.root": "run-rows/images", "train.grpo.prompts_per_step": "2"}, "prompts: checked")
 	if strings.Contains(got.report, "held-out") {
 		t.Errorf("the script has no held-out rows:\n%s", got.report)
 	}

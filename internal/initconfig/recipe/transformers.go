@@ -128,9 +128,9 @@ func (r *Recipe) carrySteps(epochs float64, steps, perEpoch int) {
 	j := r.job
 	j.steps = roundUp(epochs * float64(perEpoch))
 	isCountedOtherwise := false
-	if r.result != nil && r.result.Job.Steps > 0 {
-		isCountedOtherwise = (j.steps != r.result.Job.Steps || j.hasPartialSteps && epochs > 1) && !j.limit.packs
-		j.steps = r.result.Job.Steps
+	if r.result != nil && r.result.Job.Loop.Steps > 0 {
+		isCountedOtherwise = (j.steps != r.result.Job.Loop.Steps || j.hasPartialSteps && epochs > 1) && !j.limit.packs
+		j.steps = r.result.Job.Loop.Steps
 	}
 	_, givesEpochs := r.options.Set["train.epochs"]
 	switch {

@@ -86,8 +86,11 @@ type Job struct {
 	Place              string // of that call
 	GPUs               int
 	Arguments          []Argument
-	Steps              int  // of the whole run; 0 if unknown
-	MeanPerMicroBatch  bool `json:"mean_per_micro_batch"`
+	Loop               Loop
+	Twin               Twin       // zero with GRPO
+	Generation         Generation // zero without GRPO
+	Borrowed           []Finding  // the trainer's methods that another package replaces, which only the twin can accept
+	MeanPerMicroBatch  bool       `json:"mean_per_micro_batch"`
 	Patience           int
 	Model              Model
 	Tokenizer          Tokenizer
@@ -148,8 +151,9 @@ type Tokenizer struct {
 // Rows describes the saved rows.
 type Rows struct {
 	Train, Validation int
-	Longest           int  // in tokens; of a pair, with both answers
-	Packed            bool // the trainer has several rows in a sequence
+	Longest           int // in tokens; of a pair, with both answers
+	Pack              int // the most tokens of an item of the dataset, if one has several rows; otherwise 0
+	PerBatch          int `json:"per_batch"` // the rows or packs of a micro-batch; 0 with GRPO
 	Images            Images
 }
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any
 
@@ -13,6 +14,7 @@ from .patching import after_import, skip, wrap
 GPU_BYTES = 80 << 30
 # What a script may do with a weight without changing the job.
 HARMLESS = frozenset("__get__ __deepcopy__ to detach float half bfloat16 type contiguous requires_grad_".split())
+modes: list[Any] = []  # tensor_mode's result, once PyTorch is imported
 
 
 def processes() -> int:
@@ -62,7 +64,23 @@ def patch_torch(torch: Any) -> None:
     wrap(torch, "compile", lambda _, model=None, **options: (lambda inner: inner) if model is None else model)
     wrap(torch.distributed, "init_process_group", join_fake_group)
     wrap(torch.distributed, "barrier", skip)
-    tensor_mode(torch).__enter__()
+    modes.append(tensor_mode(torch))
+    modes[0].__enter__()
+
+
+@contextlib.contextmanager
+def unwatched() -> Iterator[None]:
+    """Leaves tensor_mode, which slows down a library's code."""
+    modes[0].__exit__(None, None, None)
+    try:
+        yield
+    finally:
+        modes[0].__enter__()
+
+
+def watched() -> Any:
+    """Returns a context that enters tensor_mode again."""
+    return modes[0]
 
 
 def join_fake_group(original: Any, *args: Any, **kwargs: Any) -> None:

@@ -7,18 +7,18 @@ import functools
 import os
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from types import CodeType, FunctionType
 from typing import Any
 
 from . import lora, models, origin, session
 
-# The methods of a trainer that only build, log, save or evaluate. An own train() has called the trainer's by now.
+# The methods of a trainer that only build, log, save or evaluate, or whose result steps.py observes.
+# An own train() has called the trainer's by now.
 REPLACEABLE = re.compile(
     r"__\w+__|train|_?(log|save|evaluat|predict|push|create_model_card|store_flos|floating_point|rotate|load_best)\w*"
-    r"|_maybe_log_save_evaluate|get_(eval|test)_dataloader|_get_eval_sampler"
+    r"|_maybe_log_save_evaluate|get_(eval|test)_dataloader|_get_eval_sampler|create_(optimizer|scheduler)\w*"
 )
-CONTROLS = {"model", "optimizer", "lr_scheduler", "trainer", "should_training_stop", "should_epoch_stop"}
 HARMLESS_CONFIG = re.compile(
     r"_.*|.*_token_id|(torch_)?dtype|use_cache|vocab_size|pretraining_tp|architectures|transformers_version|model_type"
     r"|quantization_config|return_dict|output_(attentions|hidden_states)|id2label|label2id|max_length|use_flash_attn"
@@ -34,16 +34,17 @@ HARMLESS_PATCH = re.compile(
     r"[._](load|save|imports?|available|check|from_pretrained|download|push)(_\w*)?$|Callback|Collator|Tokeniz|Processor"
     r"|^transformers\.(utils|dynamic_module_utils)\.|^trl\.data_utils\."
 )
+AGENT_FLAGS = {"tools": "--tool", "environment_factory": "--environment", "rollout_func": "--episode"}
 HOOKS = ("_forward_hooks", "_forward_pre_hooks", "_backward_hooks", "_backward_pre_hooks")
 
 
-def replaced_methods(instance: Any) -> Iterator[tuple[str, Any]]:
+def replaced_methods(instance: Any, is_library: Callable[[str], bool] = origin.is_installed) -> Iterator[tuple[str, Any]]:
     """Yields the foreign functions that stand in for a library's, on an object or on any of its classes."""
     classes = type(instance).__mro__
     inherited = {name for cls in classes if origin.is_known(cls.__module__) for name in vars(cls)}
     for owner in (instance, *classes):
         for name in inherited & vars(owner).keys():
-            if function := origin.foreign_function(vars(owner)[name]):
+            if function := origin.foreign_function(vars(owner)[name], is_library):
                 yield name, function
 
 
@@ -56,11 +57,7 @@ def check_trainer(trainer: Any) -> None:
         session.refuse("compute_loss_func", "the script has its own loss", origin.place_of(function))
     elif trainer.gofsdp_options.get("compute_loss_func"):
         session.refuse("compute_loss_func", "the script has its own loss", place)
-    if trainer.optimizer is not None or getattr(trainer, "optimizer_cls_and_kwargs", None):
-        session.refuse("optimizers", "the script has its own optimizer; the run's is AdamW, from the arguments", place)
-    if trainer.lr_scheduler is not None:
-        session.refuse("optimizers", "the script has its own schedule; the run's is from the arguments", place)
-    for name, flag in (("tools", "--tool"), ("environment_factory", "--environment"), ("rollout_func", "--episode")):
+    for name, flag in AGENT_FLAGS.items():
         if trainer.gofsdp_options.get(name):
             session.refuse(name, f"put the code in a file, and name it with {flag} before the --", place)
     if trainer.compute_metrics is not None:
@@ -106,26 +103,17 @@ def names_in(code: CodeType) -> set[str]:
     return names
 
 
-def check_callbacks(trainer: Any) -> int:
-    """Returns the patience of early stopping, or 0."""
-    patience = 0
-    for callback in trainer.callback_handler.callbacks:
-        kind = type(callback)
-        members = (member for cls in kind.__mro__ for name, member in vars(cls).items() if name != "__init__")
-        functions = [function for function in map(origin.foreign_function, members) if function]
-        if any(cls.__name__ == "EarlyStoppingCallback" and origin.is_known(cls.__module__) for cls in kind.__mro__):
-            patience = callback.early_stopping_patience
-            if callback.early_stopping_threshold:
-                session.differ("early_stopping_threshold", "any lower held-out loss counts as an improvement")
-        for function in functions:
-            if used := sorted(names_in(function.__code__) & CONTROLS):
-                text = f"{kind.__name__} uses {', '.join(used)}, so it may change training; if ignored, it is not run"
-                session.refuse("callbacks", text, origin.place_of(function))
-        if functions:
-            session.differ("callbacks", f"{kind.__name__} is not run")
-        elif kind.__name__ in ("BEMACallback", "MergeModelCallback"):
-            session.refuse("callbacks", f"{kind.__name__} changes the weights", trainer.gofsdp_place)
-    return int(patience)
+def borrowed_methods(trainer: Any) -> list[dict[str, str]]:
+    """Returns findings for the trainer's methods that other packages replace. Only the twin can accept those."""
+    own, findings = {name for name, _ in replaced_methods(trainer)}, []
+    for name, function in replaced_methods(trainer, origin.is_known):
+        if name not in own and name in ("compute_loss", "training_step", "_prepare_inputs", "get_batch_loss_metrics"):
+            findings.append({"key": name, "text": f"{function.__module__} replaces this method of the trainer"})
+    return findings
+
+
+def is_harmless(attribute: str) -> bool:
+    return bool(HARMLESS_ATTRIBUTE.fullmatch(attribute))
 
 
 def base_of(model: Any) -> Any:
@@ -168,7 +156,7 @@ def check_libraries() -> None:
         is_class = issubclass(type(value), type) and not origin.is_installed(str(vars(value).get("__module__")))
         for member in vars(value).values() if is_class else [value]:
             function = origin.foreign_function(member) if type(member) in FUNCTION_TYPES else None
-            if not function or origin.is_installed(function.__globals__.get("__name__", "")):
+            if not function:
                 continue
             if (place := origin.place_of(function)) not in refused and not HARMLESS_PATCH.search(path):
                 session.refuse("patches", f"the script replaces {path}", place)
@@ -208,7 +196,7 @@ def check_layers(base: Any, source: models.Source) -> None:
             continue
         now = models.describe_layer(layer)
         for name, value in source.layers.get(models.own_name(path), {}).items():
-            if now.get(name) != value and not HARMLESS_ATTRIBUTE.fullmatch(name):
+            if now.get(name) != value and not is_harmless(name):
                 changed.setdefault(name, models.own_name(path))
     for name, path in changed.items():
         session.refuse("model", f"the script changes the {name} of {path}", source.place)
@@ -276,15 +264,15 @@ def tokenizer_of(trainer: Any) -> Any:
     return getattr(tokenizer, "tokenizer", tokenizer)
 
 
-def describe_tokenizer(tokenizer: Any) -> dict[str, Any]:
-    """Returns the template, the added tokens, and a sample of the others by which another vocabulary is noticed."""
+def describe_tokenizer(tokenizer: Any, renderer: Any) -> dict[str, Any]:
+    """Returns renderer's template, the added tokens, and a sample of the others that tells vocabularies apart."""
     if tokenizer is None:
         return {}
     added = {index: token for token, index in tokenizer.get_added_vocab().items()}
     spread = range(0, tokenizer.vocab_size, max(tokenizer.vocab_size // 500, 1))
     tokens = {index: tokenizer.decode([index]) for index in spread}
     return {
-        "template": tokenizer.chat_template if isinstance(tokenizer.chat_template, str) else "",
+        "template": renderer.chat_template if isinstance(renderer.chat_template, str) else "",
         "added": added,
         "unsloth_pad": next((index for index in added if added[index] in models.unsloth_pad_tokens), 0),
         "sample": {index: text for index, text in tokens.items() if text.isascii() and text.isalpha()},

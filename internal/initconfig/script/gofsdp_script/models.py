@@ -52,6 +52,11 @@ def own_name(name: str) -> str:
     return re.sub(r"\.(base_layer|original_module|modules_to_save\.\w+|token_adapter)(?=\.|$)", "", name)
 
 
+def without_adapter(name: str) -> str:
+    """Returns the name that a LoRA matrix has in an adapter's file."""
+    return re.sub(r"(\.lora_[AB])\.[^.]+", r"\1", name)
+
+
 def quantization(config: Any, options: dict[str, Any]) -> tuple[int, str]:
     """Returns the bits of a frozen base, or 0, and the type of 4 bits."""
     given = getattr(config, "quantization_config", None) or options.get("quantization_config") or options
@@ -132,7 +137,7 @@ def refuse_forward(*_: Any) -> NoReturn:
     session.stop("forward", "the script runs the model outside Trainer.train(), and init reads no weights")
 
 
-def generate(_: Any, model: Any, inputs: Any = None, *args: Any, **options: Any) -> Any:
+def answer(model: Any, inputs: Any = None, *args: Any, **options: Any) -> Any:
     """Answers each prompt with PLACEHOLDER. rows.check_replies decides whether the rows depend on that."""
     import torch
 
@@ -172,7 +177,7 @@ def patch_models(module: Any) -> None:
 
 @after_import("transformers.generation.utils")
 def patch_generation(module: Any) -> None:
-    wrap(module.GenerationMixin, "generate", generate)
+    wrap(module.GenerationMixin, "generate", lambda _, *args, **options: answer(*args, **options))
 
 
 @after_import("transformers.utils.quantization_config")

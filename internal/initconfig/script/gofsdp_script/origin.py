@@ -5,12 +5,12 @@ from __future__ import annotations
 import functools
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import FrameType
 from typing import Any
 
-# The libraries whose effect on a job is known. Any other code that replaces a method counts as the script's.
+# The training libraries, which also count as installed in a checkout of their source.
 KNOWN = frozenset(
     "gofsdp_script torch transformers trl peft accelerate datasets huggingface_hub bitsandbytes liger_kernel".split()
 )
@@ -22,8 +22,9 @@ def file_of(module: str) -> str:
 
 
 def is_known(module: str) -> bool:
+    """Reports whether a module is from a training library or the standard library."""
     package = module.partition(".")[0]
-    if package == "kernels" or package in sys.stdlib_module_names:  # a project may have its own module of that name
+    if package in sys.stdlib_module_names:  # a project may have its own module of that name
         return is_installed(module)
     return package in KNOWN or is_unsloth(module)
 
@@ -91,10 +92,10 @@ def current_place() -> str:
     return ""
 
 
-def foreign_function(value: Any) -> Any:
-    """Returns the function from outside the known libraries that a callable runs, or None."""
+def foreign_function(value: Any, is_library: Callable[[str], bool] = is_installed) -> Any:
+    """Returns the function from outside the libraries that a callable runs, or None."""
     for _ in range(16):  # wrappers
-        if hasattr(value, "__globals__") and not is_known(value.__globals__.get("__name__", "")):
+        if hasattr(value, "__globals__") and not is_library(value.__globals__.get("__name__", "")):
             return None if value.__code__.co_filename.startswith("<unsloth") else value  # it compiles methods from text
         wrapped = (getattr(value, name, None) for name in ("__func__", "__wrapped__", "func", "fget"))
         value = next((inner for inner in wrapped if inner is not None), None)

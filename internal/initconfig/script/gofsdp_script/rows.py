@@ -5,13 +5,15 @@ from __future__ import annotations
 import collections
 import itertools
 import json
+import math
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from . import images, models, prompts, session
+from . import images, inspection, loop, models, prompts, session
 
 IGNORED = -100
+REPEATED_ITEMS = 64  # that are collated twice, and must give the same rows
 Row = dict[str, Any]
 # The keys of a batch that the rows express, or that follow from those.
 KNOWN_KEYS = frozenset(
@@ -27,8 +29,12 @@ class Reader:
 
     def __init__(self, trainer: Any) -> None:
         self.trainer = trainer
+        self.end_token = getattr(inspection.tokenizer_of(trainer), "eos_token_id", None)
         self.counts: collections.Counter[str] = collections.Counter()
         self.longest = 0  # in tokens
+        self.per_batch = 0  # the most rows of a batch
+        self.most_items = 0  # of a batch
+        self.pack = 0  # the most tokens for each item of a batch
 
     def refuse(self, key: str, text: str, fatal: bool = False) -> None:
         session.refuse(key, text, self.trainer.gofsdp_place, fatal)
@@ -39,15 +45,16 @@ class Reader:
         keys = batch.keys() & KNOWN_KEYS - {"pixel_values"}
         return {key: batch[key].tolist() if hasattr(batch[key], "tolist") else batch[key] for key in keys}
 
-    def unpadded(self, mask: list[Any], labels: list[int]) -> slice:
-        """Returns the part of a sequence that is not padding."""
+    def unpadded(self, mask: list[Any], labels: list[int], adds_end: bool) -> slice:
+        """Returns the part of a sequence that is not padding. adds_end is adds_end_tokens of its batch."""
         if 1 not in mask or isinstance(mask[0], list):
             self.refuse("attention_mask", "it is not one run of ones for each row; the run attends to all of a row")
             return slice(len(labels))
         start, end = mask.index(1), len(mask) - mask[::-1].index(1)
         if mask[start:end].count(1) != end - start:
             self.refuse("attention_mask", "it is not one run of ones for each row; the run attends to all of a row")
-        if end < len(labels) and labels[end] != IGNORED:
+        lacks_end = labels[end : end + 1] == [self.end_token] and self.end_token not in labels[start:end][-2:]
+        if end < len(labels) and labels[end] != IGNORED and (adds_end or lacks_end):
             end += 1  # an end token that equals the padding; no masked position predicts it
         if any(label != IGNORED for label in labels[1:start] + labels[end:]):
             self.refuse("padding", "the labels train the padding; set them to -100 there, as the run does if ignored")
@@ -58,10 +65,12 @@ class Reader:
         columns, rows = self.lists(batch), []
         if "labels" not in columns:
             session.stop("data_collator", "a batch has no labels, so the trainer has no loss")
+        masks = columns.get("attention_mask")
+        adds_end = masks is not None and adds_end_tokens(masks, columns["labels"])
         for i, (ids, labels) in enumerate(zip(columns["input_ids"], columns["labels"], strict=True)):
             if len(ids) != len(labels):
                 session.stop("labels", "they have another length than input_ids")
-            kept = self.unpadded(columns["attention_mask"][i], labels) if "attention_mask" in columns else slice(None)
+            kept = slice(None) if masks is None else self.unpadded(masks[i], labels, adds_end)
             ids, labels, starts = ids[kept], labels[kept], [0]
             if "position_ids" in columns and len(columns["position_ids"]) == len(columns["input_ids"]):
                 starts += [at for at, position in enumerate(columns["position_ids"][i][kept]) if at and position == 0]
@@ -69,6 +78,7 @@ class Reader:
         images.attach(batch, rows, self.trainer)
         trained = [row for row in rows if row["labels"].count(IGNORED) < len(row["labels"])]
         self.counts["untrained"] += len(rows) - len(trained) if "position_ids" not in columns else 0
+        self.per_batch = max(self.per_batch, len(rows))
         return trained
 
     def example(self, ids: list[int], labels: list[int]) -> Row:
@@ -101,29 +111,73 @@ class Reader:
             dict(zip(("prompt_ids", "chosen_ids", "rejected_ids"), p, strict=True)) for p in zip(*parts, strict=True)
         ]
         images.attach(batch, rows, self.trainer)  # the rejected half of the batch repeats them
+        self.per_batch = max(self.per_batch, len(rows))
         trained = [row for row in rows if row["prompt_ids"] and row["chosen_ids"] and row["rejected_ids"]]
         self.counts["untrained"] += len(rows) - len(trained)
         return trained
 
     def read(self, loader: Any, convert: Callable[[Any], list[Row]], limit: int | None) -> Iterator[Row]:
         """Yields the rows of a data loader in the order of its dataset. limit bounds the items of a stream."""
-        dataset, size = loader.dataset, self.trainer.args.per_device_train_batch_size
-        is_stream = not hasattr(dataset, "__len__") or type(dataset).__name__.endswith("IterableDataset")
-        items = itertools.islice(dataset, limit) if is_stream else (dataset[i] for i in range(len(dataset)))
-        start = 0
-        while group := list(itertools.islice(items, size)):
+        for group, again in zip(groups_of(loader, limit), groups_again(loader), strict=False):
             rows = convert(loader.collate_fn(group))
-            if not is_stream and start < 64:
+            self.most_items = max(self.most_items, len(group))
+            if again is not None:
                 counts = self.counts.copy()
-                if convert(loader.collate_fn([dataset[start + i] for i in range(len(group))])) != rows:
+                if convert(loader.collate_fn(again)) != rows:
                     text = "a second pass gives other tokens or images; the run repeats those of one pass"
                     self.refuse("data_collator", text)
                 self.counts = counts
             self.counts["packed"] += len(rows) > len(group)
-            start += len(group)
-            lengths = (sum(len(ids) for key, ids in row.items() if key.endswith("_ids")) for row in rows)
+            lengths = [sum(len(ids) for key, ids in row.items() if key.endswith("_ids")) for row in rows]
             self.longest = max([self.longest, *lengths])
+            self.pack = max(self.pack, math.ceil(sum(lengths) / len(group)))
             yield from rows
+
+
+def adds_end_tokens(masks: list[Any], labels: list[list[int]]) -> bool:
+    """Reports whether a batch trains one pad token as the end of each row, rather than whatever padding there is."""
+    tails = [row[len(mask) - mask[::-1].index(1) :] for mask, row in zip(masks, labels, strict=True) if 1 in mask]
+    if any(label != IGNORED for tail in tails for label in tail[1:]):
+        return False
+    return all(tails) or any(tail[0] != IGNORED for tail in tails if len(tail) > 1)
+
+
+def is_stream(dataset: Any) -> bool:
+    return not hasattr(dataset, "__len__") or type(dataset).__name__.endswith("IterableDataset")
+
+
+def batch_size(loader: Any) -> int:
+    """Returns the items of a batch, or of the first one if a sampler varies that."""
+    return int(loader.batch_size or len(next(iter(loader.batch_sampler))))
+
+
+def groups_of(loader: Any, limit: int | None) -> Iterator[list[Any]]:
+    """Yields the items of a loader's dataset in their order, a batch at a time. limit bounds those of a stream."""
+    dataset, size = loader.dataset, batch_size(loader)
+    items = itertools.islice(dataset, limit) if is_stream(dataset) else (dataset[i] for i in range(len(dataset)))
+    while group := list(itertools.islice(items, size)):
+        yield group
+
+
+def groups_again(loader: Any) -> Iterator[list[Any] | None]:
+    """Yields a second reading of the first groups, and then None."""
+    if not is_stream(loader.dataset):
+        yield from itertools.islice(groups_of(loader, None), math.ceil(REPEATED_ITEMS / batch_size(loader)))
+    yield from itertools.repeat(None)
+
+
+def first_ids(loader: Any) -> list[Any]:
+    """Returns the tokens and labels of a loader's first batch."""
+    batch = loader.collate_fn(next(groups_of(loader, None)))
+    return [batch[key].tolist() for key in sorted(batch) if key.endswith(("input_ids", "labels"))]
+
+
+def first_batches(loader: Any, gpus: int) -> loop.Batches:
+    """Returns one rank's share of an unsharded loader, with its first batch in place of each."""
+    length = None
+    if not is_stream(loader.dataset):
+        length = len(loader) // gpus if loader.drop_last else math.ceil(len(loader) / gpus)
+    return loop.Batches(loader.collate_fn(next(groups_of(loader, None), [])), loader.dataset, length)
 
 
 def write(name: str, rows: Iterable[Row]) -> int:
@@ -179,13 +233,17 @@ def save_prompts(trainer: Any, reader: prompts.Reader, gpus: int) -> dict[str, A
     return {"train": train, "validation": write("validation.jsonl", itertools.chain(*parts)), "images": images.used}
 
 
-def save_tokens(trainer: Any, objective: str, gpus: int) -> dict[str, Any]:
+def save_tokens(trainer: Any, loader: Any, objective: str, gpus: int) -> dict[str, Any]:
     """Writes train.jsonl and validation.jsonl, and returns their numbers of rows."""
     reader, limit = Reader(trainer), stream_limit(trainer.args, gpus)
-    trainer.accelerator.prepare = lambda loader: loader  # all rows, and not only this rank's
     convert = reader.pairs if objective == "dpo" else reader.examples
-    result = {"train": write("train.jsonl", reader.read(trainer.get_train_dataloader(), convert, limit))}
-    counts = reader.counts.copy()
+    result = {"train": write("train.jsonl", reader.read(loader, convert, limit))}
+    counts, items = reader.counts.copy(), batch_size(loader)
+    result["pack"] = reader.pack if counts["packed"] else 0
+    is_joined = not counts["packed"] and reader.per_batch < reader.most_items
+    result["per_batch"] = reader.per_batch if is_joined else items
+    if is_joined:
+        session.differ("data_collator", "it joins items, and the run keeps those of one pass together in every epoch")
     parts = [reader.read(trainer.get_eval_dataloader(part), convert, None) for part in held_out_sets(trainer)]
     result["validation"] = write("validation.jsonl", itertools.chain(*parts))
     if counts["untrained"]:
@@ -197,4 +255,4 @@ def save_tokens(trainer: Any, objective: str, gpus: int) -> dict[str, Any]:
     if counts["first_labels"] and weighs_tokens and counts_first:
         text = "transformers 4 also counts each row's first token in the loss's divisor, so its loss is lower"
         session.differ("", text)
-    return result | {"longest": reader.longest, "packed": counts["packed"] > 0, "images": images.used}
+    return result | {"longest": reader.longest, "images": images.used}

@@ -56,6 +56,11 @@ def differ(key: str, text: str) -> None:
     add(differences, Finding(key, text, ""))
 
 
+def summary(error: BaseException) -> str:
+    """Returns an exception's type and the start of its message."""
+    return f"{type(error).__name__}: {str(error).strip().partition(chr(10))[0][:200]}"
+
+
 def version(library: str) -> str:
     try:
         return importlib.metadata.version(library)

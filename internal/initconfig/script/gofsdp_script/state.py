@@ -25,6 +25,7 @@ HARMLESS = re.compile(
 )
 # Those of Trainer's own attributes that change training, and that nothing else checks.
 TRAINER_SETTINGS = {"neftune_noise_alpha", "label_smoother"}
+BATCH = "per_device_train_batch_size"
 
 
 @dataclasses.dataclass
@@ -92,6 +93,8 @@ def resolve_arguments(trainer: Any) -> None:
     changed = {name: now.get(name, getattr(trainer, name, None)) for name in sorted(names)}
     changed = {name: value for name, value in changed.items() if name not in now or value != built.attributes[name]}
     check_sampling(trainer, changed)
+    if hasattr(trainer, "num_generations") and getattr(args, BATCH) != built.arguments[BATCH]:  # rows.py measures others
+        session.refuse(BATCH, "the script changes it after the trainer has sized its rollouts", trainer.gofsdp_place)
     if "epsilon_low" in changed and "epsilon_high" in now:  # its argument may be None, which follows epsilon
         changed["epsilon_high"] = now["epsilon_high"]
     for name in sorted(names):

@@ -5,14 +5,29 @@ from __future__ import annotations
 import collections
 import dataclasses
 import enum
-import inspect
 import math
 import os
 import sys
 import traceback
 from typing import Any, NoReturn
 
-from . import devices, inspection, journal, origin, prompts, rewards, rows, session, stages, state
+from . import (
+    callbacks,
+    devices,
+    generation,
+    inspection,
+    journal,
+    loop,
+    origin,
+    prompts,
+    rewards,
+    rows,
+    session,
+    stages,
+    state,
+    steps,
+    twin,
+)
 from .patching import after_import, skip, wrap
 
 OBJECTIVES = {
@@ -138,17 +153,6 @@ def describe_arguments(trainer: Any) -> list[dict[str, Any]]:
     return arguments
 
 
-def count_steps(trainer: Any) -> int:
-    """Returns the optimizer steps of the whole run, as this release of transformers counts them."""
-    args = trainer.args
-    if args.max_steps > 0:
-        return int(args.max_steps)
-    loader = trainer.get_train_dataloader()
-    if count := getattr(trainer, "set_initial_training_values", None):
-        return int(count(*(args, loader, 1)[: len(inspect.signature(count).parameters)])[-1])
-    return int(math.ceil(args.num_train_epochs * max(len(loader) // args.gradient_accumulation_steps, 1)))
-
-
 def note_sampling(trainer: Any) -> None:
     """Since 4.50, transformers 4 replaces the sampling settings that have their defaults with the model's."""
     if "unsloth" in sys.modules or trainer.args.gofsdp_asked.get("use_vllm"):
@@ -160,7 +164,7 @@ def note_sampling(trainer: Any) -> None:
                 session.differ(name, f"transformers 4 samples with {value} instead, from generation_config.json")
 
 
-def describe_job(trainer: Any, resumes: bool) -> dict[str, Any]:
+def describe_job(trainer: Any, train: Any, resumes: bool) -> dict[str, Any]:
     name = next(cls.__name__ for cls in type(trainer).__mro__ if origin.is_known(cls.__module__))
     name = "SFTTrainer" if name == "UnslothTrainer" else name.removeprefix("Unsloth")
     if name not in OBJECTIVES:
@@ -180,36 +184,56 @@ def describe_job(trainer: Any, resumes: bool) -> dict[str, Any]:
     is_split = inspection.base_of(trainer.model).gofsdp_source.is_split
     gpus = devices.processes() if is_split else devices.visible_gpus()
     tokenizer = inspection.tokenizer_of(trainer)
+    renderer = trainer.processing_class if objective == "grpo" else tokenizer  # a processor has its own template
     job: dict[str, Any] = {
         "trainer": name,
         "objective": objective,
         "place": origin.current_place(),
         "gpus": gpus,
-        "arguments": describe_arguments(trainer),
-        "steps": count_steps(trainer) if gpus == devices.processes() else 0,
         "mean_per_micro_batch": not getattr(trainer, "model_accepts_loss_kwargs", False),
-        "patience": inspection.check_callbacks(trainer),
+        "patience": callbacks.read_patience(trainer),
+        "borrowed": inspection.borrowed_methods(trainer),
         "model": model,
-        "tokenizer": inspection.describe_tokenizer(tokenizer),
+        "tokenizer": inspection.describe_tokenizer(tokenizer, renderer),
     }
+    trainer.accelerator.prepare = loop.unprepared
+    loader = trainer.get_train_dataloader()
     if objective == "grpo":
-        reader = prompts.Reader(trainer)
-        job |= {"rows": rows.save_prompts(trainer, reader, gpus), "stops": state.describe_stops(trainer)}
-        note_sampling(trainer)
-        job |= rewards.write(trainer.reward_funcs)
-        reader.check_rewards(job["reward_source"])
+        job |= describe_prompts(trainer, gpus)
+        watched = {"a value that a reward reads": lambda: rewards.write(trainer.reward_funcs)["reward_source"]}
     else:
-        job["rows"] = rows.save_tokens(trainer, objective, gpus)
+        job["rows"] = rows.save_tokens(trainer, loader, objective, gpus)
+        watched = {}
     rows.check_replies(tokenizer, job["rows"]["train"])
+    if not job["rows"]["train"]:
+        return job | {"arguments": describe_arguments(trainer)}
+    batches = rows.first_batches(loader, gpus)
+    if objective != "grpo" and not rows.is_stream(loader.dataset):
+        watched["the rows"] = lambda: rows.first_ids(loader)
+    job["loop"] = steps.observe(trainer, train, batches, watched)
+    job["arguments"] = describe_arguments(trainer)
+    if objective != "grpo":
+        job["twin"] = twin.run(trainer, train, batches.batch.keys(), job["rows"]["per_batch"])
     return job
 
 
-def save_job(_: Any, trainer: Any, resume_from_checkpoint: Any = None, *args: Any, **options: Any) -> NoReturn:
+def describe_prompts(trainer: Any, gpus: int) -> dict[str, Any]:
+    """Returns the parts of a job that only GRPO has."""
+    reader = prompts.Reader(trainer)
+    job = {"rows": rows.save_prompts(trainer, reader, gpus), "stops": state.describe_stops(trainer)}
+    note_sampling(trainer)
+    written = rewards.write(trainer.reward_funcs)
+    reader.check_rewards(written["reward_source"])
+    is_agent = any(finding.key in inspection.AGENT_FLAGS for finding in session.refusals)
+    return job | written | {"generation": {"failure": "it is an agent"} if is_agent else generation.observe(trainer)}
+
+
+def save_job(train: Any, trainer: Any, resume_from_checkpoint: Any = None, *args: Any, **options: Any) -> NoReturn:
     try:
         stages.claim_job()
         stages.check()
         journal.mark_stand_in()
-        job = describe_job(trainer, bool(resume_from_checkpoint))
+        job = describe_job(trainer, train, bool(resume_from_checkpoint))
     except Exception as error:  # the script must not catch it, and go on as if it had trained
         traceback.print_exc()
         session.finish(error=f"reading its job at train() raised {type(error).__name__}, as shown above")

@@ -1,0 +1,18 @@
+"""Trainer on packs that are longer than TRL's default. With --lora-plus, B has a higher rate than A."""
+
+import sys
+
+import torch
+from peft import LoraConfig, get_peft_model
+from transformers import AutoModelForCausalLM, AutoTokenizer, Trainer, TrainingArguments
+
+tokenizer = AutoTokenizer.from_pretrained("Qwen2.5-tiny")
+model = get_peft_model(AutoModelForCausalLM.from_pretrained("Qwen2.5-tiny"), LoraConfig(target_modules="all-linear"))
+ids = tokenizer("The sum of 2 and 3 is 5. " * 9)["input_ids"][:39] + [tokenizer.eos_token_id]
+pack = {"input_ids": ids * 40, "labels": [-100, *ids[1:]] * 40, "position_ids": list(range(40)) * 40}
+optimizer = None
+if "--lora-plus" in sys.argv:
+    a, b = ([value for name, value in model.named_parameters() if part in name] for part in ("lora_A", "lora_B"))
+    optimizer = torch.optim.AdamW([{"params": a}, {"params": b, "lr": 16e-4}], lr=1e-4)
+arguments = TrainingArguments("out", per_device_train_batch_size=1, max_steps=3)
+Trainer(model, arguments, train_dataset=[pack] * 3, optimizers=(optimizer, None)).train()
