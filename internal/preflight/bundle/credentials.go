@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/redact"
@@ -14,13 +15,20 @@ import (
 // maxKeyFile bounds the files that are searched for credentials. Corpora are larger, and often quote revoked keys.
 const maxKeyFile = 64 << 10
 
+// maxNotebook replaces that bound for notebooks, which are code, but hold their plots too.
+const maxNotebook = 8 << 20
+
 // CheckCredentials rejects the user's files that hold a private key or a known credential, unless Options.Include names them.
 func (b *Bundle) CheckCredentials() error {
 	var found []string
 	var kind string
 	for _, name := range slices.Sorted(maps.Keys(b.Sizes())) {
 		f := b.files[name]
-		if f.size > maxKeyFile || slices.Contains(b.named, name) {
+		limit := int64(maxKeyFile)
+		if path.Ext(name) == ".ipynb" {
+			limit = maxNotebook
+		}
+		if f.size > limit || slices.Contains(b.named, name) {
 			continue
 		}
 		content, err := textfile.Read(f.path)

@@ -173,12 +173,20 @@ func TestCredentialsNeedToBeNamed(t *testing.T) {
 		"HF_TOKEN=hf_" + key: "a Hugging Face token",
 		"aws_access_key_id = AKIA" + strings.Repeat("A", 16): "an AWS access key",
 		`client = OpenAI(api_key="sk-proj-` + key + `")`:     "an API key",
+		"glpat-" + key:                                "a GitLab token",
+		"xoxb-123456789012-" + key:                    "a Slack token",
+		"[default]\naws_secret_access_key = " + key:   "a credential in aws_secret_access_key",
+		"export WANDB_API_KEY='" + key + "'\r\n":      "a credential in WANDB_API_KEY",
+		"DATABASE_URL=postgres://me:" + key + "@db/x": "a credential in DATABASE_URL",
 
-		"-----BEGIN CERTIFICATE-----\n" + key:                      "",
-		`if line == "-----BEGIN RSA PRIVATE KEY-----":`:            "",
-		"from huggingface_hub import hf_hub_download # risk-based": "",
-		"AKIAIOSFODNN7EXAMPLE hf_" + strings.Repeat("x", 34):       "",
-		strings.Repeat(" ", maxKeyFile) + "hf_" + key:              "",
+		"revision: " + key + "\ntext_key: " + key:                             "",
+		"api_key = os.environ_of_this_process\nHF_TOKEN=your_token_goes_here": "",
+		"url: postgres://user:password@localhost:5432/db":                     "",
+		"-----BEGIN CERTIFICATE-----\n" + key:                                 "",
+		`if line == "-----BEGIN RSA PRIVATE KEY-----":`:                       "",
+		"from huggingface_hub import hf_hub_download # risk-based":            "",
+		"AKIAIOSFODNN7EXAMPLE hf_" + strings.Repeat("x", 34):                  "",
+		strings.Repeat(" ", maxKeyFile) + "hf_" + key:                         "",
 	} {
 		write(t, "w/data/my file", content)
 		o.Include = []string{"data"}
@@ -190,6 +198,14 @@ func TestCredentialsNeedToBeNamed(t *testing.T) {
 		if _, err := New(o); err != nil {
 			t.Errorf("%.50q with --include: %v", content, err)
 		}
+	}
+}
+
+func TestLargeNotebooksAreSearched(t *testing.T) {
+	o := project(t)
+	write(t, "w/a.ipynb", strings.Repeat(" ", maxKeyFile)+"hf_"+strings.Repeat("Ab3", 12))
+	if _, err := New(o); !strings.Contains(fmt.Sprint(err), "a.ipynb holds a Hugging Face token") {
+		t.Errorf("got %v", err)
 	}
 }
 
