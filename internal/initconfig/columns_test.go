@@ -114,6 +114,19 @@ func TestColumns(t *testing.T) {
 	}
 }
 
+func TestListOfOneExampleNeedsNoFlags(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", `{% for m in messages %}{{ m.content }}<|im_end|>{% endfor %}`)
+	const item = `{"input": "X", "output": "A"}`
+	for items, isSure := range map[string]bool{item: true, item + ", " + item: false} {
+		writeFile(t, "rows.jsonl", strings.Repeat(`{"instruction": "I", "instances": [`+items+"]}\n", 6))
+		_, first, err := initAndRead(t, Options{Data: []string{"rows.jsonl"}})
+		if (err == nil) != isSure || isSure && first[0].Prompt+first[0].Answer != "I\n\nX<|im_end|>A" {
+			t.Errorf("%s: got %+v, %v", items, first, err)
+		}
+	}
+}
+
 func TestFirstIndexIsTestedOnAllRows(t *testing.T) {
 	testtier.Long(t)
 	enterTempDir(t)

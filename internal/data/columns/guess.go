@@ -124,13 +124,23 @@ func (t *Table) Guess(given Names, rewards bool) Guess {
 		return g
 	}
 	g := t.guessItems(given, each, rewards)
-	g.Sure = false
+	g.Sure = g.Sure && t.hasOneItemPerRow(each) // the list then only wraps the row's example
 	g.OwnPrompt = false
 	g.ForRewards = false
 	if !rewards {
 		t.offerAsChat(&g, each)
 	}
 	return g
+}
+
+func (t *Table) hasOneItemPerRow(each Each) bool {
+	return !slices.ContainsFunc(t.sample, func(row gjson.Result) bool {
+		n := 0
+		for range each.Items(row.Raw) {
+			n++
+		}
+		return n != 1
+	})
 }
 
 // guessItems is Guess with an example for each item of a list.
