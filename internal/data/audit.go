@@ -75,7 +75,9 @@ func (a *countAudit) add(d placed) {
 	if d.held {
 		s.HeldOutBytes += d.bytes
 	}
-	if !d.isExample() && d.bytes == 0 && !d.excluded {
+	isTie := d.Rejected != nil && d.HasNoAnswer() && d.Rejected.HasNoAnswer() &&
+		a.corpus.decoderOf(d.file.source).Templates.Chosen.UsesFilter("pick")
+	if (!d.isExample() && d.bytes == 0 || isTie) && !d.excluded {
 		a.emptyTexts++
 	}
 	if d.Tokens != nil {

@@ -60,13 +60,25 @@ func (a *classAudit) count(answer string, rows int) *classRows {
 	return class
 }
 
-func (a *classAudit) add(d placed) {
-	answer := classOf(d.document)
-	if answer == "" || len(a.classes) > maxClasses || d.excluded && !d.flaws.badPrompt && !d.flaws.unfinished {
-		return
+// assign counts the document with this index, which must exceed all earlier ones. It returns nil if that has no class.
+func (a *classAudit) assign(d *document, index int) *classRows {
+	answer := classOf(d)
+	if answer == "" || len(a.classes) > maxClasses {
+		return nil
 	}
 	class := a.count(answer, 1)
-	a.found.Of = append(append(a.found.Of, make([]uint16, d.index-len(a.found.Of))...), uint16(class.number+1))
+	a.found.Of = append(append(a.found.Of, make([]uint16, index-len(a.found.Of))...), uint16(class.number+1))
+	return class
+}
+
+func (a *classAudit) add(d placed) {
+	if d.excluded && !d.flaws.badPrompt && !d.flaws.unfinished {
+		return
+	}
+	class := a.assign(d.document, d.index)
+	if class == nil {
+		return
+	}
 	if !d.excluded {
 		class.all++
 	}
@@ -75,8 +87,8 @@ func (a *classAudit) add(d placed) {
 	}
 }
 
-// finish names the classes of which at least nine tenths are held out.
-func (a *classAudit) finish(r *scanResult) {
+// result adds the rows that gave no document. It is called once, after the pass.
+func (a *classAudit) result() rowClasses {
 	leftOut := sumCounts(a.corpus.files).leftOutClasses
 	for _, name := range slices.Sorted(maps.Keys(leftOut)) {
 		a.count(name, leftOut[name])
@@ -86,9 +98,16 @@ func (a *classAudit) finish(r *scanResult) {
 		rows += n
 	}
 	if n := len(a.classes); n < 2 || n > maxClasses || rows < minRowsPerClass*n {
+		return rowClasses{}
+	}
+	return a.found
+}
+
+// finish names the classes of which at least nine tenths are held out.
+func (a *classAudit) finish(r *scanResult) {
+	if r.Classes = a.result(); r.Classes.Names == nil {
 		return
 	}
-	r.Classes = a.found
 	for _, name := range slices.Sorted(maps.Keys(a.classes)) {
 		class := a.classes[name]
 		// A rare number is the result of a calculation rather than a class.

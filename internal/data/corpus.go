@@ -27,9 +27,10 @@ import (
 type corpus struct {
 	*decoder
 	reporter
-	files   []file // of data.path or of each source, then of data.validation
-	listed  []file // files, before any sample was taken
-	ignored []file // that a guess about a directory has left out; see checkOutcome
+	files   []file   // of data.path or of each source, then of data.validation
+	listed  []file   // files, before any sample was taken
+	ignored []file   // that a guess about a directory has left out; see checkOutcome
+	strays  []string // see file
 	sources []*sourceReader
 	task    taskIndex
 	split   *split
@@ -97,8 +98,10 @@ func newTrainingCorpus(ctx context.Context, s Settings, task taskIndex, t *token
 	if slices.ContainsFunc(c.files, func(f file) bool { return f.besideUncommitted }) {
 		c.Correct(uncommittedCorrection)
 	}
-	if slices.ContainsFunc(c.files, func(f file) bool { return f.regrouped }) {
-		c.Correct(groupCorrection)
+	for _, f := range c.files {
+		if f.correction != "" {
+			c.Correct(f.correction)
+		}
 	}
 	c.listed = c.files
 	return c, c.takeSample(ctx)
@@ -116,6 +119,7 @@ func (c *corpus) listTraining(ctx context.Context, validation []file) ([]file, e
 	}
 	for _, f := range files {
 		c.ignored = append(c.ignored, f.ignored...)
+		c.strays = append(c.strays, f.strays...)
 	}
 	if held := realPaths(validation); len(held) > 0 {
 		if files = slices.DeleteFunc(files, func(f file) bool { return held[realPath(f.path)] }); !slices.ContainsFunc(files, isCandidate) {

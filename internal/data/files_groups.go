@@ -32,6 +32,9 @@ func (s Settings) selectGroup(files []file, use dataset.Use, log func(string, ..
 			best = i
 		}
 	}
+	if best == 0 && len(groups) > 1 && areNotesOf(distinct[0], distinct[1]) {
+		best = 1
+	}
 	chosen := groups[best]
 	var unread []file
 	for i := range groups {
@@ -41,10 +44,16 @@ func (s Settings) selectGroup(files []file, use dataset.Use, log func(string, ..
 		unread = append(unread, groups[i]...)
 		if !groups[i][0].knownText || weighGroup(distinct[i]) > maxNoteBytes {
 			chosen[0].ignored = append(chosen[0].ignored, distinct[i]...)
+			continue
+		}
+		for _, f := range distinct[i] {
+			chosen[0].strays = append(chosen[0].strays, s.strayPaths(f.dir, []string{f.path}, use)...)
 		}
 	}
-	for i := range chosen {
-		chosen[i].regrouped = best > 0
+	if best > 0 {
+		for i := range chosen {
+			chosen[i].correction = groupCorrection
+		}
 	}
 	if unread = slices.DeleteFunc(unread, func(f file) bool { return isScript(f.path) || isCard(filepath.Base(f.path)) }); len(unread) > 0 {
 		log("warning: ignoring %s in other formats, such as %s; to read them, name them directly", text.Count(len(unread), "file"), unread[0].path)
@@ -52,12 +61,22 @@ func (s Settings) selectGroup(files []file, use dataset.Use, log func(string, ..
 	return chosen
 }
 
+// noteDiscount divides the size of a few scripts or notes beside rows.
+const noteDiscount = 20
+
+// areNotesOf reports whether texts are a little Markdown or code that accompanies tables. A JSON file may be no table.
+func areNotesOf(texts, tables []file) bool {
+	isProse := func(f file) bool { return filepath.Ext(f.path) != ".md" && !isScript(f.path) }
+	isTable := func(f file) bool { return dataset.IsTable(f.path) && filepath.Ext(f.path) != ".json" }
+	return len(texts) <= maxNotes && !slices.ContainsFunc(texts, isProse) && slices.ContainsFunc(tables, isTable) &&
+		weighGroup(texts) <= min(maxNoteBytes, noteDiscount*totalSize(tables))
+}
+
 // weighGroup returns the bytes of files. A few scripts count little, since they probably made the rows beside them.
 func weighGroup(files []file) (n int64) {
-	const scriptDiscount = 20
 	for _, f := range files {
 		if isScript(f.path) && len(files) <= maxNotes {
-			f.size /= scriptDiscount
+			f.size /= noteDiscount
 		}
 		n += f.size
 	}
@@ -114,10 +133,9 @@ func weighAgainstRows(files []file) int64 {
 }
 
 // unusedRowFiles returns the ignored files that have rows, and that no other path reads.
-func (c *corpus) unusedRowFiles() []file {
-	const maxOpened = 1000
+func (c *corpus) unusedRowFiles(ignored []file) []file {
 	read, opened := realPaths(slices.Concat(c.listed, c.task.files)), 0
-	return slices.DeleteFunc(slices.Clone(c.ignored), func(f file) bool {
+	return slices.DeleteFunc(slices.Clone(ignored), func(f file) bool {
 		opened++
 		return read[realPath(f.path)] || opened <= maxOpened && !c.holdsRows(f)
 	})

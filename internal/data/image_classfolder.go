@@ -1,9 +1,11 @@
 package data
 
 import (
-	"context"
+	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -11,35 +13,50 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 )
 
+const (
+	contentCorrection    = "the files of a folder per class count as images by their content"
+	classSplitCorrection = "a folder per class is read without its test images"
+)
+
+// formerExtensions are those by which stored runs have selected the files of a folder per class.
+var formerExtensions = strings.Fields(".png .jpg .jpeg .webp .gif .bmp .tif .tiff")
+
 // listClassFolder reads a directory that has images and no data files as a folder per class. It writes rows
 // with the columns "image" and "label" to the cache, and returns that file, or nil for any other directory.
 func (s Settings) listClassFolder(dir string, w *walker, use dataset.Use, log func(string, ...any)) ([]file, error) {
-	texts := slices.DeleteFunc(slices.Clone(w.files), func(f file) bool { return isBookkeeping(f.path) })
-	if len(texts) > 0 && len(w.images) >= len(texts) &&
-		slices.ContainsFunc(texts, func(f file) bool { return filepath.Ext(f.path) == ".txt" }) {
-		log("warning: %s has %s, which its text files are read without; to train on them, list them in a metadata.jsonl with the columns file_name and text, and name that file",
-			dir, text.Count(len(w.images), "image"))
-	}
-	if len(texts) > 0 || len(s.Include) > 0 {
+	if len(s.Include) > 0 {
 		return nil, nil
 	}
+	texts := slices.DeleteFunc(slices.Clone(w.files), func(f file) bool { return isBookkeeping(f.path) })
+	keepsText := s.Format == FormatText || s.Rows == columns.TextRows || s.MinKept == 0 // a stored run may have trained on notes
+	if len(texts) > 0 && (keepsText || !areNotesBeside(texts, w.images)) {
+		return nil, s.checkTextsWithoutImages(dir, texts, w.images, log)
+	}
+	unnamed, others := sortOtherFiles(dir, w.others)
+	chosen := imagesOfSplit(dir, slices.Concat(w.images, unnamed), use)
 	var content []byte
-	unnamed, others := sortOtherFiles(w.ctx, dir)
-	classes, names := map[string]bool{}, imagesOfSplit(dir, slices.Concat(w.images, unnamed), use, log)
-	for _, name := range names {
+	classes := map[string]bool{}
+	for _, name := range chosen.names {
 		class := path.Base(path.Dir(name))
 		classes[class] = true
 		content = fmt.Appendf(content, `{"image":%s,"label":%s}`+"\n", rows.AppendString(nil, name), rows.AppendString(nil, class))
 	}
-	if len(names) == 0 || len(classes) < 2 && use == dataset.Training {
-		return nil, nil
+	if len(classes) == 0 || len(classes) < 2 && (use == dataset.Training || len(texts) > 0) {
+		return nil, s.checkTextsWithoutImages(dir, texts, w.images, log)
 	}
-	log("data: reading %s of %s, with the names of %s as the column \"label\"", text.Count(len(names), "image"), dir, text.Count(len(classes), "folder"))
+	if n := len(w.images) + len(unnamed) - len(chosen.names); n > 0 {
+		log("data: leaving out %s of %s, in other splits or in no class folder", text.Count(n, "image"), dir)
+	}
+	log("data: reading %s of %s, with the names of %s as the column \"label\"", text.Count(len(chosen.names), "image"), dir, text.Count(len(classes), "folder"))
+	for _, f := range texts {
+		others = append(others, f.path)
+	}
 	if len(others) > 0 {
 		log("data: leaving out %s of %s without an image, such as %s", text.Count(len(others), "file"), dir, others[0])
 	}
@@ -47,55 +64,122 @@ func (s Settings) listClassFolder(dir string, w *walker, use dataset.Use, log fu
 	if err != nil {
 		return nil, err
 	}
-	list := filepath.Join(c.dir, fmt.Sprintf("classes-%.8x.jsonl", sha256.Sum256(append([]byte(realPath(dir)), content...))))
-	err = atomicfile.EnsureContent(list, content, 0o644)
-	return []file{{name: dir, path: list, size: int64(len(content)), imageDir: dir}}, err
+	list := file{name: dir, size: int64(len(content)), imageDir: dir, correction: chosen.correction}
+	list.path = filepath.Join(c.dir, fmt.Sprintf("classes-%.8x.jsonl", sha256.Sum256(append([]byte(realPath(dir)), content...))))
+	wasLeftOut := func(name string) bool { return !slices.Contains(formerExtensions, strings.ToLower(path.Ext(name))) }
+	if slices.ContainsFunc(chosen.names, wasLeftOut) {
+		list.correction = contentCorrection
+	}
+	return []file{list}, cmp.Or(atomicfile.EnsureContent(list.path, content, 0o644), s.checkKeptImages(dir, chosen))
 }
 
-// sortOtherFiles divides the files in folders below dir that have no image's extension by their content.
-func sortOtherFiles(ctx context.Context, dir string) (images, others []string) {
-	all := walker{ctx: ctx, include: []string{"*"}, seen: map[string]bool{}}
-	all.directory(dir) // the first walk has reported any error
-	for _, f := range all.files {
+// areNotesBeside reports whether texts are a few notes and scripts beside many images, and no document that those illustrate.
+func areNotesBeside(texts []file, images []string) bool {
+	if len(texts) > maxNotes || totalSize(texts) > maxNoteBytes || len(images) < 2*minRowsPerClass*len(texts) {
+		return false
+	}
+	return !slices.ContainsFunc(texts, func(f file) bool {
+		content, err := os.ReadFile(f.path)
+		isShown := func(image string) bool { return bytes.Contains(content, []byte(filepath.Base(image))) }
+		return err != nil || !matchesAny(textPatterns, filepath.Base(f.path)) ||
+			slices.ContainsFunc(images[:min(len(images), maxOpened)], isShown)
+	})
+}
+
+// checkTextsWithoutImages stops at text files that seem to be the captions or labels of the images beside them.
+func (s Settings) checkTextsWithoutImages(dir string, texts []file, images []string, log func(string, ...any)) error {
+	isPlain := func(f file) bool { return filepath.Ext(f.path) == ".txt" }
+	if len(images) < len(texts) || !slices.ContainsFunc(texts, isPlain) {
+		return nil
+	}
+	problem := fmt.Sprintf("%s has %s, which its text files are read without", dir, text.Count(len(images), "image"))
+	const remedy = "to train on them, list them in a metadata.jsonl with the columns file_name and text, and name that file"
+	hasRows := slices.ContainsFunc(texts, func(f file) bool { return !matchesAny(textPatterns, filepath.Base(f.path)) })
+	if hasRows || len(images) <= toleratedRows || !s.checksFiles() || s.Format == FormatText || s.Rows == columns.TextRows {
+		log("warning: %s; %s", problem, remedy)
+		return nil
+	}
+	return Refusal(AllowUnusedData, problem+text.Remedies(remedy, "to train on the text alone, set data.include to '*.txt'"))
+}
+
+// checkKeptImages stops if too many images belong to no class and no split.
+func (s Settings) checkKeptImages(dir string, images classImages) error {
+	n := len(images.unassigned)
+	kept := float64(len(images.names)) / float64(len(images.names)+n)
+	if n <= toleratedRows || !s.checksFiles() || s.keepsEnough(kept) {
+		return nil
+	}
+	problem := fmt.Sprintf("%d of %s would be left out, such as %s", n, text.Count(len(images.names)+n, "image"), filepath.Join(dir, images.unassigned[0]))
+	return s.lossError(problem, "move each into the folder of its class, and rename a class that is named like a split", kept)
+}
+
+// sortOtherFiles divides those of paths that are in folders below dir by their content.
+func sortOtherFiles(dir string, paths []string) (images, others []string) {
+	for _, p := range paths {
 		switch {
-		case pixels.HasExtension(f.path), filepath.Dir(f.path) == filepath.Clean(dir):
-		case pixels.IsImageFile(f.path):
-			images = append(images, f.path)
+		case filepath.Dir(p) == filepath.Clean(dir), !isRegularFile(p):
+		case pixels.IsImageFile(p):
+			images = append(images, p)
 		default:
-			others = append(others, f.path)
+			others = append(others, p)
 		}
 	}
 	return images, others
 }
 
-// imagesOfSplit returns the relative paths of the images in folders below dir. If folders such as train
-// and test hold the classes, it selects one of them.
-func imagesOfSplit(dir string, images []string, use dataset.Use, log func(string, ...any)) (names []string) {
-	splits := map[dataset.Use][]string{}
-	for _, image := range images {
-		name := relative(dir, image)
-		folders := strings.Split(path.Dir(name), "/")
-		switch i := slices.IndexFunc(folders, func(folder string) bool { _, ok := dataset.UseOfSplit(folder); return ok }); {
-		case folders[0] == ".":
-		case i < 0 || i == len(folders)-1: // "train" may be a class
-			names = append(names, name)
-		default:
-			split, _ := dataset.UseOfSplit(folders[i])
-			splits[split] = append(splits[split], name)
+// classImages are the images of a folder per class, by their relative paths.
+type classImages struct {
+	names      []string // that are read
+	unassigned []string // that are not read, and in no other split
+	correction string
+}
+
+// imagesOfSplit selects the images in folders below dir. If folders such as train and test hold the classes, it selects one of them.
+func imagesOfSplit(dir string, images []string, use dataset.Use) classImages {
+	splits, unsplit := groupBySplit(dir, images, dataset.UseOfSplit)
+	var chosen classImages
+	if len(splits) == 0 { // a name such as test_set marks a split only beside one such as training_set
+		if byWords, rest := groupBySplit(dir, images, dataset.UseOfWords); len(byWords) > 1 && byWords[dataset.Training] != nil {
+			splits, unsplit, chosen.correction = byWords, rest, classSplitCorrection
 		}
 	}
 	for _, split := range []dataset.Use{use, dataset.Validation, dataset.Testing, dataset.Training} {
-		if splits[split] != nil {
-			names = splits[split]
-			break
+		if chosen.names == nil {
+			chosen.names = splits[split]
+		}
+	}
+	for _, name := range unsplit {
+		folder := path.Base(path.Dir(name))
+		_, isSplit := dataset.UseOfSplit(folder)
+		switch {
+		case len(splits) > 0 && isSplit: // its images have no labels
+		case len(splits) > 0 || folder == ".":
+			chosen.unassigned = append(chosen.unassigned, name)
+		case slices.Contains([]string{"test", "val", "validation"}, strings.ToLower(folder)): // "train" and "valid" may be classes
+			chosen.unassigned, chosen.correction = append(chosen.unassigned, name), classSplitCorrection
+		default:
+			chosen.names = append(chosen.names, name)
 		}
 	}
 	isClass := func(name string) bool { _, isSplit := dataset.UseOfSplit(path.Base(path.Dir(name))); return !isSplit }
-	if !slices.ContainsFunc(names, isClass) {
-		return nil
+	if !slices.ContainsFunc(chosen.names, isClass) {
+		return classImages{}
 	}
-	if len(names) < len(images) {
-		log("data: leaving out %s of %s, in other splits or in no class folder", text.Count(len(images)-len(names), "image"), dir)
+	return chosen
+}
+
+// groupBySplit returns the relative paths of images by the split that a folder above their own names, and those without one.
+func groupBySplit(dir string, images []string, useOf func(string) (dataset.Use, bool)) (splits map[dataset.Use][]string, unsplit []string) {
+	splits = map[dataset.Use][]string{}
+	for _, image := range images {
+		name := relative(dir, image)
+		folders := strings.Split(path.Dir(name), "/")
+		if i := slices.IndexFunc(folders[:len(folders)-1], func(folder string) bool { _, ok := useOf(folder); return ok }); i >= 0 {
+			split, _ := useOf(folders[i])
+			splits[split] = append(splits[split], name)
+		} else {
+			unsplit = append(unsplit, name)
+		}
 	}
-	return names
+	return splits, unsplit
 }

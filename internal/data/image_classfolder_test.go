@@ -1,8 +1,10 @@
 package data
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -21,10 +23,59 @@ func TestClassFolderJudgesFilesByContent(t *testing.T) {
 	write("blue/Thumbs.db", "no image")
 	s.Path, s.Images.Column = []string{dir}, "image"
 	s.Template.Prompt, s.Template.Completion, s.Template.Chat = "Which?", "{{ label }}", true
-	if d, log := openLogged(t, s, o); d.Stats.Images != 3 || !strings.Contains(log, "leaving out 1 file") {
-		t.Errorf("got %+v, and the log %q", d.Stats, log)
+	if d, log := openLogged(t, s, o); d.Stats.Images != 3 || !strings.Contains(log, "leaving out 1 file") ||
+		!slices.Contains(d.Corrections(), contentCorrection) {
+		t.Errorf("got %+v, the corrections %q and the log %q", d.Stats, d.Corrections(), log)
 	}
 	write("blue/photo", "\x00\x00\x00\x1cftypavif")
 	_, err := Open(t.Context(), s, o)
 	wantError(t, err, "blue/photo", "AVIF", "magick")
+}
+
+func TestClassFolderReadsItsTrainingImagesOrStops(t *testing.T) {
+	const perFolder = 10
+	for name, c := range map[string]struct {
+		folders    string
+		texts      map[string]string
+		classes    int // 0 if the text is read
+		correction string
+		problem    string
+	}{
+		"plain":            {folders: "cat train", classes: 2},
+		"notes":            {folders: "cat dog", texts: map[string]string{"notes.txt": "Taken in May."}, classes: 2},
+		"illustrated text": {folders: "one two", texts: map[string]string{"book.md": "![A figure](one/1.png)"}},
+		"unlabelled test":  {folders: "train/cat train/dog test", classes: 2},
+		"splits by words":  {folders: "training_set/cat training_set/dog test_set/cat", classes: 2, correction: classSplitCorrection},
+		"subjects":         {folders: "blood_test/low xray/clear", classes: 2},
+		"no class":         {folders: "cat dog .", problem: "10 of 30 images would be left out"},
+		"test as a class":  {folders: "cat dog test", problem: "such as d/test/0.png"},
+		"no split":         {folders: "train/cat train/dog more/cat", problem: "such as d/more/cat/0.png"},
+		"captions":         {folders: ".", texts: map[string]string{"0.txt": "A cat.", "1.txt": "A dog."}, problem: "metadata.jsonl"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			files := map[string]string{}
+			for folder := range strings.FieldsSeq(c.folders) {
+				for i := range perFolder {
+					files[fmt.Sprintf("d/%s/%d.png", folder, i)] = testImages["A.png"]
+				}
+			}
+			for name, content := range c.texts {
+				files["d/"+name] = content
+			}
+			s := tolerantSettings(t, files)
+			corpus, err := newCorpus(t.Context(), s, nil, nil)
+			if c.problem != "" {
+				wantError(t, err, c.problem)
+				s.MinKept = 0 // as in a stored run
+				_, err = newCorpus(t.Context(), s, nil, nil)
+				must(t, err)
+				return
+			}
+			must(t, err)
+			read := len(slices.Collect(s.RawRows(t.Context())))
+			if read != c.classes*perFolder || strings.Join(corpus.Corrections.Names, "") != c.correction {
+				t.Errorf("read %d rows with the corrections %q, want %d with %q", read, corpus.Corrections.Names, c.classes*perFolder, c.correction)
+			}
+		})
+	}
 }

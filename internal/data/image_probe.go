@@ -1,9 +1,11 @@
 package data
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -44,6 +46,7 @@ func (s Settings) FindImageColumn(ctx context.Context) (_ string, cause error) {
 // imageProbe is what the first rows of a file show about its images.
 type imageProbe struct {
 	columns []string // that have a readable image, the likeliest first
+	copies  []string // those of columns that may have the same image as another
 	inText  bool     // a message names a readable image itself
 	cause   error    // why the first value that looks like an image cannot be read
 }
@@ -78,11 +81,19 @@ func (x *decoder) probeImages(f *file, only string) (found imageProbe) {
 			return err == nil
 		}
 		p.Cells = chat.AppendColumns(p.Cells[:0], row)
+		var firsts []imageref.Source // of found.columns
 		for _, column := range imageref.Candidates(p.Cells, only) {
 			sources, _ := p.columnImages(column)
 			isClip := only == "" && chat.IsVideo(column) && (len(sources) > 1 || len(sources) == 1 && imageref.IsGIF(sources[0].Name))
 			if len(sources) > 0 && !isClip && isImage(column, sources[0]) {
 				found.columns = append(found.columns, strings.Clone(column))
+				firsts = append(firsts, sources[0])
+			}
+		}
+		for i, s := range firsts {
+			others := slices.Concat(firsts[:i], firsts[i+1:])
+			if slices.ContainsFunc(others, func(other imageref.Source) bool { return mayBeSameImage(s, other) }) {
+				found.copies = append(found.copies, found.columns[i])
 			}
 		}
 		for _, cell := range p.Cells {
@@ -95,6 +106,14 @@ func (x *decoder) probeImages(f *file, only string) (found imageProbe) {
 		}
 	}
 	return found
+}
+
+// mayBeSameImage reports whether a row may give one image twice: by the same file name, or as a path and as bytes.
+func mayBeSameImage(a, b imageref.Source) bool {
+	if a.IsPath() && b.IsPath() {
+		return a.Name == b.Name || filepath.IsAbs(a.Name) != filepath.IsAbs(b.Name) && filepath.Base(a.Name) == filepath.Base(b.Name)
+	}
+	return a.IsPath() != b.IsPath() || a.Name == b.Name && bytes.Equal(a.Binary, b.Binary)
 }
 
 // warnOfUnreadImages names the columns of images that the last pass left out of the first file of rows.
@@ -114,14 +133,17 @@ func (r columnReport) warnOfUnreadImages() (unread []string) {
 	if column, _ := r.unreadVideoColumn(f); column != "" { // checkUnreadVideos reports it
 		unread = append(unread, column)
 	}
-	for _, column := range r.probeImages(f, "").columns {
+	found := r.probeImages(f, "")
+	for _, column := range found.columns {
 		log := r.gate(AllowUnusedData)
 		fix := fmt.Sprintf("to use them, set data.images.column to %.80q", column)
 		switch {
 		case column == a.imageColumn, a.hasImages && strings.Contains(column, "."):
 			continue
 		case a.hasImages:
-			log = r.log
+			if slices.Contains(found.copies, column) || r.settings.MinKept == 0 {
+				log = r.log
+			}
 			fix = fmt.Sprintf("only one column is read, so list them in %.80q if they matter", a.imageColumn)
 		case a.hasVideos: // the column may list their frames
 			log = r.log

@@ -51,7 +51,9 @@ func imageSettings(t *testing.T, o Options, name, content string) Settings {
 }
 
 func writeBeside(t *testing.T, s Settings, name, content string) {
-	must(t, os.WriteFile(filepath.Join(filepath.Dir(s.Path[0]), name), []byte(content), 0o666))
+	path := filepath.Join(filepath.Dir(s.Path[0]), name)
+	must(t, os.MkdirAll(filepath.Dir(path), 0o777))
+	must(t, os.WriteFile(path, []byte(content), 0o666))
 }
 
 func imageRow(images string, contents ...string) string {

@@ -2,6 +2,7 @@ package data
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/url"
 	"os"
@@ -24,7 +25,8 @@ import (
 type unreadMedia struct {
 	column  string
 	isVideo bool
-	cause   error // why they cannot be read, if that is known
+	root    string // the folder at which their paths start, if that is not the configured one
+	cause   error  // why they cannot be read, if that is known
 }
 
 // reportUnreadMedia stops at the first file whose rows were read without any media although a column has some.
@@ -60,6 +62,11 @@ func (m unreadMedia) describe(f *file, readsImages bool) string {
 	if m.cause != nil {
 		problem += fmt.Sprintf(", which cannot be read (%v)", m.cause)
 	}
+	if m.root != "" {
+		remedies[0] += fmt.Sprintf(" and data.images.root to %q", m.root)
+	} else if errors.Is(m.cause, imageref.ErrVideoURL) {
+		remedies[0] = fmt.Sprintf("to use them, replace the links with the files' paths, and set data.videos.column to %.80q", m.column)
+	}
 	if !readsImages {
 		remedies[0] += ", with a model that reads " + kind
 	}
@@ -89,7 +96,11 @@ func (x *decoder) findUnreadMedia(f *file, a *columnAudit, skipped []string) unr
 				continue
 			}
 			name := sources[0].Name
-			if m, ok := sniffMedia(root, name); ok && (findsVideos || !m.isVideo) {
+			m, ok := sniffMedia(root, name)
+			if !ok && n < thoroughRows && a.read != nil && !a.read(column) && !originName.MatchString(column) {
+				m, ok = sniffSubfolders(root, name)
+			}
+			if ok && (findsVideos || !m.isVideo) {
 				m.column = strings.Clone(column)
 				return m
 			}
@@ -105,7 +116,7 @@ func (x *decoder) findUnreadMedia(f *file, a *columnAudit, skipped []string) unr
 	if 10*links < n || linked == "" { // a few of many kinds of links
 		return unreadMedia{}
 	}
-	return unreadMedia{linked, true, imageref.ErrVideoURL}
+	return unreadMedia{column: linked, isVideo: true, cause: imageref.ErrVideoURL}
 }
 
 // mayBePath reports whether a value is worth a look at the disk. Unless thorough, it needs an extension or a scheme.
@@ -129,6 +140,31 @@ func sniffMedia(root imageref.Root, name string) (m unreadMedia, ok bool) {
 		return unreadMedia{isVideo: true, cause: videofile.CheckFormat(path)}, true
 	}
 	return m, false
+}
+
+// sniffSubfolders is sniffMedia in the folders of root, for a name such as 7.png whose file is images/7.png.
+func sniffSubfolders(root imageref.Root, name string) (m unreadMedia, ok bool) {
+	const maxFolders = 40
+	if !pixels.HasExtension(name) && !videofile.HasExtension(name) {
+		return m, false
+	}
+	entries, _ := os.ReadDir(root.Dir) // the search is optional
+	folders := slices.DeleteFunc(entries, func(e os.DirEntry) bool { return !e.IsDir() || strings.HasPrefix(e.Name(), ".") })
+	for _, folder := range folders[:min(len(folders), maxFolders)] {
+		below := root
+		below.Dir = filepath.Join(root.Dir, folder.Name())
+		if m, ok = sniffMedia(below, name); ok {
+			m.root = below.Dir
+			break
+		}
+	}
+	return m, ok
+}
+
+// IsMediaFile reports whether a file is an image or a video, by its extension or else its content.
+func IsMediaFile(path string) bool {
+	return pixels.HasExtension(path) || videofile.HasExtension(path) ||
+		isRegularFile(path) && (pixels.IsImageFile(path) || videofile.IsVideoFile(path))
 }
 
 func isRegularFile(path string) bool {

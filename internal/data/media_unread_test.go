@@ -9,11 +9,13 @@ func TestUnreadMediaIsFoundByContent(t *testing.T) {
 	const lfs = "version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 9\n"
 	files := map[string]string{
 		"p.png": lfs, "p.mp4": lfs, "p.pdf": lfs, "still": "\x00\x00\x00\x1cftypavif", "code.ts": "export const a = 1;",
-		"clip.ts": strings.Repeat("\x47"+strings.Repeat("\x00", 187), 3),
+		"images/sub.png": testImages["A.png"],
+		"clip.ts":        strings.Repeat("\x47"+strings.Repeat("\x00", 187), 3),
 	}
 	o := imageOptions(t)
 	for column, want := range map[string]string{
 		`"file_name": "p.png"`:                              "run git lfs pull",
+		`"photo": "sub.png"`:                                "and data.images.root to",
 		`"file": "p.mp4"`:                                   "without the videos",
 		`"attachment": {"name": "still"}`:                   "AVIF",
 		`"file": ["clip.ts"]`:                               "transport stream",
@@ -56,4 +58,19 @@ func TestUnreadMediaIsFoundByContent(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestSecondColumnOfImagesStopsTheRun(t *testing.T) {
+	o := imageOptions(t)
+	settings := func(second string) Settings {
+		s := imageSettings(t, o, "a.jsonl", withColumns(turnsRow("<image>q", "a"), `"images": ["A.png"], "after": "`+second+`"`))
+		s.MinKept = defaultMinKept
+		return s
+	}
+	openLogged(t, settings("A.png"), o)
+	s := settings("B.png")
+	_, err := Open(t.Context(), s, o)
+	wantError(t, err, `without the images in its column "after"`, AllowUnusedData)
+	s.Allow = []string{AllowUnusedData}
+	openLogged(t, s, o)
 }

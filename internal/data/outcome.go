@@ -12,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/dataset"
 )
 
 // This file compares what the user gave with what is used, after all guesses about files, columns and rows.
@@ -35,7 +36,7 @@ var lossRemedies = map[rowcount.Reason]string{
 // outcome is what became of the rows of a corpus.
 type outcome struct {
 	rows        rowcount.Counts
-	emptyTexts  int      // rows of plain text with which nothing is lost
+	emptyTexts  int      // rows of plain text and tied pairs, with which nothing is lost
 	lostClasses []string // answers that several rows have, all of which are left out
 }
 
@@ -51,11 +52,14 @@ func (c *corpus) checkOutcome(o outcome) error {
 // outcome needs the corpus that d was prepared from.
 func (d *Data) outcome(c *corpus) outcome {
 	o := outcome{rows: *cmp.Or(d.Rows(), &rowcount.Counts{})}
-	if d.Prompts != nil {
-		return o
+	if d.Prompts == nil {
+		o.emptyTexts = c.scanned.EmptyTexts
 	}
-	o.emptyTexts = c.scanned.EmptyTexts
-	if c.scanned.Classes.Names != nil && o.rows.LeftOut[rowcount.NotSampled] == 0 { // a sample may lack a class by chance
+	switch {
+	case o.rows.LeftOut[rowcount.NotSampled] > 0: // a sample may lack a class by chance
+	case d.Prompts != nil:
+		o.lostClasses = d.Prompts.lostClasses
+	case c.scanned.Classes.Names != nil:
 		o.lostClasses = c.scanned.Classes.without(d.UsedRows())
 	}
 	return o
@@ -99,21 +103,45 @@ func (s Settings) isLoss(reason rowcount.Reason) bool {
 
 // checkKeptFiles weighs the files with rows that a directory's guess has ignored.
 func (c *corpus) checkKeptFiles() error {
-	if len(c.ignored) == 0 || c.settings.Allows(AllowUnusedData) {
+	if !c.settings.checksFiles() {
 		return nil
 	}
+	ignored := slices.Concat(c.ignored, c.strayRowFiles())
 	read := slices.DeleteFunc(slices.Clone(c.listed), func(f file) bool { return f.validation })
 	used := weighAgainstRows(read)
 	share := func(ignored []file) float64 { return float64(used) / float64(max(used+totalSize(ignored), 1)) }
-	if c.settings.keepsEnough(share(c.ignored)) {
-		return nil
-	}
-	ignored := c.unusedRowFiles()
 	if len(ignored) == 0 || c.settings.keepsEnough(share(ignored)) {
 		return nil
 	}
-	problem := fmt.Sprintf("%s would be read, but not %s", describeFiles(read), describeFiles(ignored))
+	ignored = c.unusedRowFiles(ignored)
+	if len(ignored) == 0 || c.settings.keepsEnough(share(ignored)) {
+		return nil
+	}
+	what := describeFiles(read)
+	if used == 0 {
+		what += ", which may be only notes,"
+	}
+	problem := fmt.Sprintf("%s would be read, but not %s", what, describeFiles(ignored))
 	return c.settings.lossError(problem, "name the files to read, or set data.include", share(ignored))
+}
+
+// CheckKeptListing is checkKeptFiles for files that are not on this machine, and so are judged by their size alone.
+func (s Settings) CheckKeptListing(selection dataset.Selection, size func(name string) int64) error {
+	listed := func(names ...[]string) (files []file) {
+		for _, name := range slices.Concat(names...) {
+			files = append(files, file{name: name, size: size(name)})
+		}
+		return files
+	}
+	read, splits := listed(selection.Files), totalSize(listed(selection.Files, selection.Others))
+	ignored := listed(selection.Unassigned, selection.OtherFormats)
+	ignored = slices.DeleteFunc(ignored, func(f file) bool { return isUnsplitCopy(f, splits) })
+	kept := float64(totalSize(read)) / float64(max(totalSize(read)+totalSize(ignored), 1))
+	if !s.checksFiles() || len(s.Include) > 0 || totalSize(read) == 0 || s.keepsEnough(kept) {
+		return nil
+	}
+	problem := fmt.Sprintf("%s would be read, but not %s", describeFiles(read), describeFiles(ignored))
+	return s.lossError(problem, "name each file to read after the dataset's name, as in hf://datasets/OWNER/NAME/FILE", kept)
 }
 
 // describeFiles names the largest of files, with their number and size.
@@ -165,3 +193,6 @@ func (s Settings) CheckKeptRows(ctx context.Context) error {
 }
 
 func (s Settings) checksOutcome() bool { return s.MinKept > 0 && !s.Allows(AllowAll) }
+
+// checksFiles reports whether unread files stop a run.
+func (s Settings) checksFiles() bool { return s.MinKept > 0 && !s.Allows(AllowUnusedData) }

@@ -1,6 +1,7 @@
 package data
 
 import (
+	"archive/zip"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -32,6 +33,17 @@ func labelledRows(reply, label string, n int) string {
 	return numbered(`{"prompt": "`+reply+`? %d", "completion": "`+reply+`", "label": `+label+`}`, n)
 }
 
+func zipped(t *testing.T, name, content string) string {
+	var archive strings.Builder
+	w := zip.NewWriter(&archive)
+	entry, err := w.Create(name)
+	must(t, err)
+	_, err = entry.Write([]byte(content))
+	must(t, err)
+	must(t, w.Close())
+	return archive.String()
+}
+
 var advisedShare = regexp.MustCompile(`--set data\.min_kept=([\d.]+)`)
 
 func TestLossesStopTheRunUntilTheAdviceIsFollowed(t *testing.T) {
@@ -61,6 +73,14 @@ func TestLossesStopTheRunUntilTheAdviceIsFollowed(t *testing.T) {
 				numbered(`{"prompt": "%d`+long+`", "completion": "maybe"}`, 5)},
 			`would be left out: "maybe" (5 rows)`, nil,
 		},
+		"class of prompts": {
+			map[string]string{"d/a.jsonl": numbered(`{"prompt": "Y%d", "answer": "yes"}`, 200) + numbered(`{"prompt": "%d`+long+`", "answer": "no"}`, 5)},
+			`would be left out: "no" (5 rows)`, func(s *Settings) { *s = s.ForPrompts(8, "auto") },
+		},
+		"no extension": {map[string]string{"d/a.jsonl": good, "d/part-00000": numbered(goodRow, 9)}, "but not d/part-00000", nil},
+		"rotated log":  {map[string]string{"d/a.jsonl": good, "d/a.jsonl.1": numbered(goodRow, 9)}, "but not d/a.jsonl.1", nil},
+		"rows as text": {map[string]string{"d/a.jsonl": good, "d/b.txt": numbered(goodRow, 9)}, "but not d/b.txt", nil},
+		"zip":          {map[string]string{"d/a.jsonl": good, "d/b.zip": zipped(t, "b.jsonl", good)}, "but not d/b.zip", nil},
 		"larger notes": {map[string]string{"d/train.jsonl": good, "d/notes.md": numbered("Note %d", 9000)}, "but not d/train.jsonl", nil},
 		"smaller book": {
 			map[string]string{"d/a.jsonl": numbered(goodRow, 3000), "d/book.txt": numbered("Line %d", 9000)}, "but not d/book.txt", nil,
@@ -113,6 +133,13 @@ func TestOrdinaryFilesTrainWithoutAStop(t *testing.T) {
 		"split column":    {map[string]string{"d/a.jsonl": splits("train_sft", 20) + splits("test_sft", 20)}, 20},
 		"script":          {map[string]string{"d/train.jsonl": rows("a", 20), "d/prepare.py": numbered("x = %d", 500), "d/requirements.txt": "torch"}, 20},
 		"notes":           {map[string]string{"d/train.jsonl": rows("a", 20), "d/CHANGELOG.md": "Added rows.", "d/README.md": numbered("Line %d", 500)}, 20},
+		"longer notes":    {map[string]string{"d/train.jsonl": rows("a", 20), "d/notes.md": numbered("Note %d", 500)}, 20},
+		"backups":         {map[string]string{"d/a.jsonl": rows("a", 20), "d/a.jsonl.bak": rows("a", 19), "d/a.jsonl~": rows("a", 18)}, 20},
+		"unpacked zip":    {map[string]string{"d/a.jsonl": rows("a", 20), "d/archive.zip": zipped(t, "x/a.jsonl", rows("a", 20))}, 20},
+		"notebook":        {map[string]string{"d/a.jsonl": rows("a", 20), "d/view.ipynb": `{"cells": [` + strings.Repeat(`{"source": "x"}, `, 99) + `{}]}`}, 20},
+		"copy as CSV":     {map[string]string{"d/a.jsonl": rows("a", 20), "d/flat.csv": "input,output\n" + numbered("a%d,A%[1]d", 20)}, 20},
+		"longer CSV":      {map[string]string{"d/a.jsonl": rows("a", 20), "d/a.csv": "prompt,completion\n" + numbered("a%d,A%[1]d", 21)}, 41},
+		"other answers":   {map[string]string{"d/a.jsonl": rows("a", 20), "d/a.csv": "prompt,completion\n" + numbered("a%d,B%[1]d", 20)}, 40},
 		"statistics":      {map[string]string{"d/a.jsonl": rows("a", 20), "d/stats.json": `{"rows": 20, "note": "` + strings.Repeat("x", 300) + `"}`}, 20},
 		"copy as JSON":    {map[string]string{"d/a.jsonl": rows("a", 20), "d/a.json": rows("a", 20) + "\n\n"}, 20},
 		"test as JSON":    {map[string]string{"d/a.jsonl": rows("a", 20), "d/eval.json": rows("e", 50)}, 20},
@@ -150,6 +177,31 @@ func TestTextBesideAnExampleIsNotTrained(t *testing.T) {
 			t.Errorf("trained %q with the corrections %q, want %q\n%s", markedText(got), got.Corrections(), markedText(want), log)
 		}
 	}
+}
+
+func TestChatsBelowPlainTextStopTheRun(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, promptingTemplate)}
+	const passage = `"text": "A passage on another subject."`
+	for _, example := range []string{withColumns(pingRow, passage), `{` + passage + `, "completion": "Another reply."}`} {
+		s := tolerantSettings(t, map[string]string{"d/a.jsonl": numbered(`{"text": "Line %d of the text", "context": "c"}`, 20) + example})
+		s.WholeRows = true
+		for range 2 { // the cache must not hide the problem
+			_, err := Open(t.Context(), s, o)
+			wantError(t, err, "would be read as plain text, without its column", "set data.rows to text")
+		}
+		s.Rows = "text"
+		openLogged(t, s, o)
+	}
+}
+
+func TestTiesAreLeftOutByChoice(t *testing.T) {
+	const row = `{"p": "Q%d", "a": "A", "b": "B", "winner": `
+	s := tolerantSettings(t, map[string]string{"d/a.jsonl": numbered(row+`"a"}`, 20) + numbered(row+`"tie"}`, 10)})
+	s.Template = rowdecode.Template{
+		Prompt: "{{ p }}", Chosen: "{{ [a, b] | pick(winner, ['a', 'b']) | text }}", Rejected: "{{ [b, a] | pick(winner, ['a', 'b']) | text }}",
+	}
+	d, _ := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, "")})
+	checkRows(t, "pairs", d.Rows(), rowcount.Counts{Read: 30, Trained: 20, LeftOut: leftOut{rowcount.NoTarget: 10}})
 }
 
 func TestLimitDrawsTheSampleOfOneSource(t *testing.T) {

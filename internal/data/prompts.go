@@ -35,6 +35,8 @@ type Prompts struct {
 	HeldOut []*Prompt // distinct and shuffled, so that the first few are a fair sample
 	Longest int       // tokens of the longest prompt in either split
 
+	lostClasses []string // see outcome
+
 	seed     uint64
 	variant  uint64      // see Data.Reorder
 	cacheKey [32]byte    // of the prompt file; zero if that is not in the cache

@@ -42,6 +42,7 @@ type promptNotes struct {
 	Log           []string
 	Images        imageFiles
 	Requests      chat.RequestSummary
+	Classes       rowClasses // by stored row
 
 	OtherSplit, BadPrompt bitset.Set // see rowFlaws
 

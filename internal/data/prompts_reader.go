@@ -33,6 +33,7 @@ type promptReader struct {
 	messages []heldMessage
 	probe    skipProbe
 	requests requestAudit
+	classes  classAudit
 }
 
 // skippedRows are the rows of a file that were decoded, but could not be rendered.
@@ -70,6 +71,7 @@ const promptBatchRows, promptBatchBytes = 128, 128 << 10
 func writePrompts(ctx context.Context, c *corpus, t *tokenizer.Tokenizer, key [32]byte, w io.Writer) error {
 	r := &promptReader{corpus: c, tokenizer: t, fileNumbers: map[*file]int{}, skipped: make([]skippedRows, len(c.files))}
 	r.requests.decoder = c.decoder
+	r.classes = classAudit{corpus: c, classes: map[string]*classRows{}}
 	r.notes.RunModes, r.notes.RowModes = map[chat.Thinking]int{}, map[chat.Thinking]int{}
 	for i := range c.files {
 		f := &c.files[i]
@@ -120,6 +122,7 @@ func (r *promptReader) read(ctx context.Context, out *promptfile.Writer) error {
 		return err
 	}
 	r.notes.Account = sumCounts(r.files).account
+	r.notes.Classes = r.classes.result()
 	r.split.findMixedSplits()
 	for i, skipped := range r.skipped {
 		f := &r.files[i]
@@ -281,6 +284,7 @@ func (r *promptReader) store(p *pendingPrompt, out *promptfile.Writer) error {
 	if p.flaws.badPrompt {
 		r.notes.BadPrompt.Add(r.notes.Rows)
 	}
+	r.classes.assign(&p.document, r.notes.Rows)
 	r.notes.Rows++
 	r.notes.HasTextAnswer = r.notes.HasTextAnswer || slices.Contains(p.Chat.Corrections, chat.TextAnswerCorrection)
 	r.notes.HasChats = r.notes.HasChats || q.Chat
@@ -300,6 +304,9 @@ func (r *promptReader) skip(p *pendingPrompt, err error) error {
 	skipped := &r.skipped[r.fileNumbers[p.file]]
 	skipped.areFirst = skipped.areFirst || !p.followsSkipped
 	skipped.add(err)
+	if class := classOf(&p.document); class != "" && len(r.classes.classes) <= maxClasses {
+		r.classes.count(class, 1)
+	}
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/bitset"
 	"github.com/gofsdp/gofsdp/internal/base/imageid"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/base/rowcount"
@@ -32,8 +33,9 @@ type promptSet struct {
 	*corpus
 	stored  *storedPrompts
 	rows    []promptRow
-	tooLong []*Prompt // that data.long_rows does not drop
-	known   *findings // of the process that made the index; nil in that process
+	tooLong []*Prompt  // that data.long_rows does not drop
+	kept    bitset.Set // the rows that are used, or that the user has chosen to leave out
+	known   *findings  // of the process that made the index; nil in that process
 
 	heldOutWords map[*Prompt]uint64 // promptRow.words, which outlasts rows
 	trained      history.Set
@@ -95,7 +97,7 @@ func (c cache) preparePrompts(ctx context.Context, docs *corpus, t *tokenizer.To
 		stops = nil
 		d.findings.Corrections = append(d.findings.Corrections, dialogueStopsCorrection)
 	}
-	for _, name := range []string{commonImageCorrection, uncommittedCorrection} {
+	for _, name := range []string{commonImageCorrection, uncommittedCorrection, copyCorrection, contentCorrection, classSplitCorrection} {
 		if slices.Contains(docs.Corrections.Names, name) {
 			d.findings.Corrections = append(d.findings.Corrections, name)
 		}
@@ -149,6 +151,7 @@ func (r *promptSet) open(t *tokenizer.Tokenizer) (*Data, error) {
 	if err != nil {
 		return nil, err
 	}
+	prompts.lostClasses = r.stored.notes.Classes.without(r.kept)
 	r.rows = nil                  // saves memory
 	endOfText, _ := t.EndOfText() // only pads
 	sets := pack.Empty(max(endOfText, 0), r.settings.SequenceLength)
@@ -179,12 +182,16 @@ func (r *promptSet) load() error {
 			row.split = row.words
 		}
 		row.draw = r.split.draw(cmp.Or(row.images, row.split))
-		switch drop := drops[row.file.Source]; {
-		case r.excludePrompt(len(prompts)-1, stored):
+		switch number, drop := len(prompts)-1, drops[row.file.Source]; {
+		case r.excludePrompt(number, stored):
+			if !notes.BadPrompt.Has(number) {
+				r.kept.Add(number)
+			}
 		case drop && s.limitsPrompts() && len(row.PromptIDs) > s.PromptLength:
 			r.scanned.Stats.Dropped++
 		case len(row.PromptIDs)+s.CompletionLength <= s.SequenceLength:
 			r.rows = append(r.rows, row)
+			r.kept.Add(number)
 			if r.task.rows != nil && !r.split.holdsOutPrompt(row) {
 				check.addTrained(decodeTurns(stored.Turns))
 			}

@@ -49,6 +49,7 @@ type columnAudit struct {
 	labelIsClass *bool  // nil until a row has a false label
 	inPython     string // a column that a template prints in Python's notation
 	replyColumn  string // an unread column that seems to have the reply which a chat ends without
+	besideText   string // a column with a chat or a completion, in rows that are read as plain text
 
 	untaggedVideos string // the first column with videos that a row was read without
 	segments       int    // rows with a result of segmentColumn
@@ -264,6 +265,10 @@ func (r columnReport) report() (wrong int) {
 		}
 		a.tokenizer.report(f.path, r.reporter)
 		a.empty.report(f.path, r.log)
+		if a.besideText != "" && r.settings.checksFiles() {
+			r.gate(AllowUnusedData)("warning: %s would be read as plain text, without its column %.40q%s", f.path, a.besideText, text.Remedies(
+				columns.Hint, "put the rows of each layout in a file of their own", "to train on the text alone, set data.rows to text"))
+		}
 		all.replyColumn = cmp.Or(all.replyColumn, a.replyColumn)
 		all.coordinates.merge(a.coordinates)
 		all.inPython = cmp.Or(all.inPython, a.inPython)

@@ -156,6 +156,7 @@ func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) fu
 		role columns.Role
 	}
 	var previous []column
+	findsExamples := warn && isAuto(p.settings.Rows)
 	var cells chat.Columns
 	return func(d *document) (err error) {
 		var text gjson.Result
@@ -182,7 +183,7 @@ func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) fu
 			}
 			if c.role == columns.SplitName {
 				audit.splits.add(chat.Column{Name: c.name, Value: value}, d)
-			} else if c.role == columns.Content && warn && (projected || !chat.IsEmpty(value)) {
+			} else if c.role == columns.Content && (warn && (projected || !chat.IsEmpty(value)) || findsExamples && holdsExample(cell)) {
 				p.Cells = append(p.Cells, chat.Column{Name: c.name, Value: value})
 			}
 		}
@@ -191,13 +192,22 @@ func (p *pass) auditedText(f *file, audit *columnAudit, warn, projected bool) fu
 			err = p.DecodeText(&d.Document)
 		}
 		for _, c := range p.Cells {
-			if err == nil && (projected || !d.repeats(c.Value, false, new(int))) {
+			isLost := err == nil && !d.repeats(c.Value, false, new(int))
+			if isLost && findsExamples && holdsExample(c) {
+				audit.besideText, findsExamples = c.Name, false
+			}
+			if isLost || err == nil && projected {
 				p.logOnce("warning: %s is read as plain text, without its column %.40q; if that matters, %s", f.path, c.Name, columns.Hint)
 				warn = false
 			}
 		}
 		return err
 	}
+}
+
+// holdsExample reports whether a cell is one that a layout would train on, as a chat or a completion.
+func holdsExample(c chat.Column) bool {
+	return (c.Name == "messages" || c.Name == "conversations" || c.Name == "completion") && !chat.IsEmpty(c.Value)
 }
 
 // observe sees every document of a pass, in order.

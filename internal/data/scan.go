@@ -17,7 +17,7 @@ import (
 type scanResult struct {
 	Stats           Stats
 	Account         rowcount.Counts // Trained and HeldOut are known only after packing
-	EmptyTexts      int             // documents of plain text, and not excluded
+	EmptyTexts      int             // empty documents of plain text and tied pairs, and not excluded
 	Examples, Chats bool            // pairs or chats rather than plain text; any chats
 	Digest          [32]byte        // see digestOf
 

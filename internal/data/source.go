@@ -35,8 +35,11 @@ type file struct {
 	source *sourceReader // nil unless it is from data.sources
 
 	besideUncommitted bool   // its path also selects files that are skipped; see tableFilter
-	regrouped         bool   // see groupCorrection
-	ignored           []file // those of its path that may have rows, and are not read; only one file of the path lists them
+	correction        string // without which its path selected other files
+
+	// Only one file of a path lists those that are not read.
+	ignored []file   // that may have rows
+	strays  []string // that only their content can show to have rows
 
 	// These are set only for a client's sample; see files_sampled.go.
 	remote   *io.SectionReader
@@ -125,6 +128,7 @@ func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log 
 		}
 	}
 	var named, searched []file
+	var strays []string
 	tables := tableFilter{named: p}
 	w := walker{ctx: ctx, include: slices.Concat(s.patternGroups()...), seen: map[string]bool{}}
 	for _, path := range paths {
@@ -133,7 +137,7 @@ func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log 
 		case err != nil:
 			w.fail(err)
 		case info.IsDir():
-			w.files, w.paths, w.images = nil, nil, nil
+			w.files, w.paths, w.images, w.others = nil, nil, nil, nil
 			w.directory(path)
 			if classes, err := s.listClassFolder(path, &w, use, log); classes != nil || err != nil {
 				named, w.errs = append(named, classes...), append(w.errs, err)
@@ -149,6 +153,7 @@ func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log 
 				named = append(named, files...)
 			} else {
 				searched = append(searched, files...)
+				strays = append(strays, s.strayPaths(path, w.others, use)...)
 			}
 		case info.Mode().IsRegular():
 			named = append(named, file{name: path, path: path, size: info.Size(), origin: origin{glob: pattern}})
@@ -163,6 +168,7 @@ func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log 
 	files := append(named, s.selectGroup(tables.apply(searched), use, log)...)
 	if len(files) > 0 {
 		files[0].ignored = append(files[0].ignored, w.archives...)
+		files[0].strays = append(files[0].strays, strays...)
 	}
 	return files, errors.Join(append(w.errs, tables.check(ctx, s, files, log))...)
 }
@@ -214,7 +220,8 @@ type walker struct {
 	files    []file
 	paths    []string // of all data files and descriptions, also those that include leaves out
 	images   []string
-	archives []file // of rows, without an unpacked copy; see applyDescriptions
+	others   []string // that are neither included nor named like an image
+	archives []file   // of rows, without an unpacked copy; see applyDescriptions
 	errs     []error
 }
 
@@ -257,6 +264,8 @@ func (w *walker) entry(path string, e fs.DirEntry) {
 	}
 	if !e.IsDir() && pixels.HasExtension(e.Name()) {
 		w.images = append(w.images, path)
+	} else if !e.IsDir() && !chosen {
+		w.others = append(w.others, path)
 	}
 	if !chosen && !link && !e.IsDir() {
 		return

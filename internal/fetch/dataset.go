@@ -161,6 +161,9 @@ func (h hubReader) selectFiles(ctx context.Context, l pathList, u dataset.URI) (
 			err = fmt.Errorf("%v (among the cached files); %w", err, repo.Unlisted)
 		}
 	}
+	if err == nil && l.use == dataset.Training && u.Split == "" {
+		err = l.settings.CheckKeptListing(s, repo.Size)
+	}
 	return repo, s, err
 }
 

@@ -185,3 +185,22 @@ print(h.repo_info(**repo).sha, len(h.list_repo_files(**repo)))`), f.commit+" 5")
 	f.want(f.read(keys, nil), "first+")
 	f.want(f.read(keys+"?config=fr", nil), "fr")
 }
+
+func TestIgnoredHubFilesStopTheRun(t *testing.T) {
+	f := newHubFixture(t)
+	dir := f.TempDir()
+	for name, size := range map[string]int{"train.jsonl": 100, "test.jsonl": 50, "all.jsonl": 150, "more.jsonl": 30} {
+		f.must(os.WriteFile(filepath.Join(dir, name), []byte(strings.Repeat("x", size)), 0o666))
+	}
+	_, err := f.hub.AddDataset("demo/loose", dir, "")
+	f.must(err)
+	fetch := func(suffix string, minKept float64) error {
+		return Data(t.Context(), &data.Settings{Path: []string{"hf://datasets/demo/loose" + suffix}, MinKept: minKept}, nil, nil)
+	}
+	if err := fetch("", 0.95); err == nil || !strings.Contains(err.Error(), "but not more.jsonl (30 B)") || !strings.Contains(err.Error(), "min_kept=0.7") {
+		t.Errorf("got %v", err)
+	}
+	f.must(fetch("", 0.7))
+	f.must(fetch("/train.jsonl", 0.95))
+	f.must(fetch("?split=train", 0.95))
+}

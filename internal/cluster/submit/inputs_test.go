@@ -195,10 +195,11 @@ func TestCheckAcceptsAFolderForEachClass(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	writeFile(t, "w/classes/red/a.png", hubmodel.PNG(4, 4, 1))
 	writeFile(t, "w/classes/blue/b.png", hubmodel.PNG(4, 4, 2))
+	writeFile(t, "w/classes/red/prod.env", []byte("DEBUG=1"))
 	r := request(t, "data.path=classes data.images.column=image")
 	r.Config.Data.Template = rowdecode.Template{Prompt: "Which?", Completion: "{{ label }}", Chat: true}
 	var list strings.Builder
-	if err := r.Preview(&list); err != nil || !strings.Contains(list.String(), "  classes/red/a.png\n") {
+	if err := r.Preview(&list); err != nil || !strings.Contains(list.String(), "  classes/red/a.png\n") || strings.Contains(list.String(), "prod.env") {
 		t.Errorf("got %v and the list:\n%s", err, &list)
 	}
 }

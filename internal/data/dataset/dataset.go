@@ -73,8 +73,9 @@ type Selection struct {
 	Missing  []string // files that the card lists for the split, and the folder lacks
 	Warnings []string
 
-	Unassigned []string // files that ByName gives to no split, and that are not read
-	ByChance   bool     // ByName has found a word of a split in a name that marks none
+	Unassigned   []string // files that their names give to no split, and that are not read
+	OtherFormats []string // files of the split that are not read because of their format
+	ByChance     bool     // ByName has found a word of a split in a name that marks none
 
 	HeldOut []string // those of a pattern's Files that are named like a validation or test split
 }

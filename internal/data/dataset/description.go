@@ -231,6 +231,7 @@ func (c cardConfig) noteUnread(f Folder, split string, s *Selection) {
 
 func (s *Selection) warnOfFormats(unread []string) {
 	if len(unread) > 0 {
+		s.OtherFormats = append(s.OtherFormats, unread...)
 		s.Warnings = append(s.Warnings, FormatWarning(unread))
 	}
 }

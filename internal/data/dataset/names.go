@@ -119,6 +119,11 @@ func extension(name string) string { return path.Ext(uncompressed(strings.ToLowe
 // IsTable reports whether a file's extension is that of a format with rows.
 func IsTable(name string) bool { return slices.Contains(tableExtensions, extension(name)) }
 
+// IsPreferredTable reports whether both files are tables, and datasets prefers the format of the first.
+func IsPreferredTable(name, other string) bool {
+	return IsTable(name) && slices.Index(tableExtensions, extension(name)) < slices.Index(tableExtensions, extension(other))
+}
+
 func isData(name string) bool { return IsTable(name) || extension(name) == ".txt" }
 
 // IsRelevant reports whether Folder.Described needs a file in the listing.

@@ -126,6 +126,9 @@ func (u URI) selectFiles(repo Folder, use Use) (Selection, error) {
 		return Selection{}, errors.New(strings.Join(append([]string{problem}, selection.Warnings...), "; "))
 	}
 	selection.Files, selection.Others = inDir(u.Path, selection.Files), inDir(u.Path, selection.Others)
+	if u.Path != "" {
+		selection.Unassigned, selection.OtherFormats = inDir(u.Path, selection.Unassigned), inDir(u.Path, selection.OtherFormats)
+	}
 	if selection.Missing != nil {
 		selection.Missing = inDir(u.Path, selection.Missing)
 	}
@@ -194,7 +197,7 @@ func (u URI) splitsIn(f Folder) (s splits, annotate func(*Selection), err error)
 	}
 	return s, func(selection *Selection) {
 		if unassigned != nil {
-			selection.Warnings = []string{unassignedWarning(unassigned)}
+			selection.Unassigned, selection.Warnings = unassigned, []string{unassignedWarning(unassigned)}
 		}
 		if labels := splitLabels(selection.Files); len(labels) > 1 {
 			selection.Warnings = append(selection.Warnings, mergeWarning("the files of", labels))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/preflight/bundle"
 )
 
@@ -46,10 +47,11 @@ func selectUpload(cfg *config.Config, dir string, exclude []string, takes func(c
 	images := slices.DeleteFunc(Images(cfg, dir), func(name string) bool {
 		return !filepath.IsLocal(name) || bundle.IsHidden(name) && !namesHiddenPart(cfg, name, o.Only)
 	})
-	if len(images) > 0 { // Images does not read all splits of a directory, so any file in it may be an image
+	if len(images) > 0 { // Images does not read all splits of a directory, so any image in it may be needed
 		needs := o.Needs
 		o.Needs = func(name string) bool {
-			return needs(name) || slices.ContainsFunc(list, func(in Input) bool { return in.Kind == Dataset && in.contains(name) })
+			inDataset := slices.ContainsFunc(list, func(in Input) bool { return in.Kind == Dataset && in.contains(name) })
+			return needs(name) || inDataset && data.IsMediaFile(filepath.Join(dir, name))
 		}
 	}
 	for _, name := range images {
