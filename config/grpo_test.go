@@ -32,7 +32,7 @@ func TestGRPORejectsUnsupportedSettings(t *testing.T) {
 		{"grpo.steps_per_generation", "4", "use train.grpo.updates_per_rollout"},
 		{"grpo.updates_per_rollout", "0", "below the minimum"},
 		{"grpo.top_p", "0", "below the minimum"},
-		{"grpo.num_iterations", "2", "one update"},
+		{"grpo.num_iterations", "0", "below the minimum"},
 		{"grpo.loss_type", "bnpo", "depends on the micro-batches; use dapo"},
 		{"grpo.rewards", "[]", "at least one reward"},
 		{"grpo.rewards", `["length:256"]`, "never applies"},

@@ -79,7 +79,7 @@ func drawJob(seed uint64, n int) drawnJob {
 }
 
 const lossKeys = `train.dpo.loss_type train.grpo.loss_type train.grpo.top_p train.grpo.max_sampling_rounds
-	train.grpo.updates_per_rollout train.grpo.importance_sampling_level train.grpo.advantages`
+	train.grpo.updates_per_rollout train.grpo.importance_sampling_level train.grpo.advantages train.grpo.num_iterations`
 
 // drawRealSizeChoice returns a job for whose kind jobUser writes rows.
 func drawRealSizeChoice(random *rand.Rand) jobChoice {

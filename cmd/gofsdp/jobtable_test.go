@@ -196,6 +196,8 @@ var jobTable = pairwise.Table{
 	drawn("train.grpo.generation_batch", "- 3", when(jobChoice.grpo)),
 	drawn("train.grpo.cache_tokens", "- 640", when(jobChoice.grpo)),
 	drawn("train.grpo.beta", "- 0.04", when(jobChoice.grpo), with("train.optimizer.stochastic_rounding", "")),
+	drawn("train.grpo.kl_estimator", "- clamped_k3", with("train.grpo.beta", "0.04")),
+	drawn("train.grpo.num_iterations", "- 2", when(jobChoice.grpo)),
 	drawn("train.grpo.loss_type", "- grpo dr_grpo", when(jobChoice.grpo)),
 	drawn("train.grpo.top_p", "- 0.95", when(jobChoice.grpo)),
 	drawn("train.grpo.updates_per_rollout", "- 4", when(jobChoice.grpo)),

@@ -173,6 +173,8 @@ var keyTrials = map[string]keyTrial{
 	"train.grpo.cache_tokens":                plans("256"),
 	"train.grpo.enable_thinking":             changes("false"),
 	"train.grpo.updates_per_rollout":         changes("3"),
+	"train.grpo.num_iterations":              changes("2"),
+	"train.grpo.kl_estimator":                changes("k3", "train.grpo.beta=0.5"),
 	"train.grpo.epsilon":                     changes("1e-4", withUpdates),
 	"train.grpo.epsilon_high":                changes("1e-4", withUpdates),
 	"train.grpo.mask_truncated_completions":  changes("true", "train.grpo.temperature=3 train.grpo.rewards=[length:1]"),

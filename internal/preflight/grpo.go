@@ -70,7 +70,7 @@ func (r *Report) writeGRPO(w io.Writer, g *grpoSummary) {
 			predict.FormatSeconds(g.Generation+g.Training), predict.FormatSeconds(float64(rounds)*g.Generation+g.Training), rounds)
 	}
 	if g.Instances > 0 {
-		fmt.Fprintf(w, "environment: %s in a rollout, up to %d on a rank\n", text.Count(g.Updates*settings.PromptsPerStep*g.Generations, "instance"), g.Instances)
+		fmt.Fprintf(w, "environment: %s in a rollout, up to %d on a rank\n", text.Count(r.rolloutPrompts()*g.Generations, "instance"), g.Instances)
 	}
 	fmt.Fprintf(w, "assumed: completions of %d tokens on average and %d at most, no tied groups, and rewards that take no time\n", g.MeanReply, g.LongestReply)
 	if g.Calls > 0 {

@@ -181,7 +181,7 @@ func (s Settings) warnOfFewSteps(set *pack.Dataset, ranks, maxEpochs int, log fu
 func (r *Run) RowsAfter(steps int) *rowcount.Counts {
 	s := r.Work.Train
 	if s.Generates() {
-		return r.Data.RowsAfter(steps * s.GRPO.PromptsPerStep)
+		return r.Data.RowsAfter(s.GRPO.FreshSteps(steps) * s.GRPO.PromptsPerStep)
 	}
 	packs := steps * s.stepSequences()
 	if s.Steps == 0 && s.padsLastStep(r.Data.Train) {

@@ -34,7 +34,7 @@ func rolloutSize(s Settings, d *data.Data) runSize {
 	prompts, step := len(d.Prompts.Train), describeGRPOStep(s.GRPO)
 	return runSize{
 		steps:         s.StepsOverPrompts(prompts),
-		epochsPerStep: float64(s.GRPO.PromptsPerStep) / float64(prompts), heldOut: len(d.Prompts.HeldOut),
+		epochsPerStep: float64(s.GRPO.PromptsPerStep) / float64(prompts*s.GRPO.Iterations()), heldOut: len(d.Prompts.HeldOut),
 		shape: step,
 	}
 }
@@ -60,7 +60,7 @@ func adviseGRPO(w Work, d *data.Data, p *fsdp.Plan, _ bool, log func(string, ...
 	if size := rolloutSize(s, d); s.Steps == 0 && size.steps < minFineTuneSteps/2 {
 		log("warning: this run has only %s of %s, which may be too few to learn:\n  - raise train.epochs\n  - or set train.steps", text.Count(size.steps, "step"), size.shape)
 	}
-	if g := s.GRPO; g.Updates() == 1 && (isSet(g.Epsilon, grpo.DefaultEpsilon) || g.EpsilonHigh > 0) {
+	if g := s.GRPO; g.RolloutSteps() == 1 && (isSet(g.Epsilon, grpo.DefaultEpsilon) || g.EpsilonHigh > 0) {
 		log("warning: train.grpo.epsilon and epsilon_high have no effect, because nothing is clipped with train.grpo.updates_per_rollout: 1:\n  - raise that\n  - or remove them")
 	}
 	adviseGSPO(s.GRPO, log)
@@ -74,7 +74,7 @@ func adviseGRPO(w Work, d *data.Data, p *fsdp.Plan, _ bool, log func(string, ...
 func adviseGSPO(g grpo.Settings, log func(string, ...any)) {
 	switch {
 	case !g.SequenceRatios():
-	case g.Updates() == 1:
+	case g.RolloutSteps() == 1:
 		log("note: train.grpo.importance_sampling_level: sequence changes nothing with train.grpo.updates_per_rollout: 1, because all ratios are 1")
 	case !isSet(g.Epsilon, grpo.DefaultEpsilon):
 		log("note: train.grpo.epsilon is %g, which seldom clips the ratio of a long completion; GSPO's recipes set epsilon: 0.0003 and epsilon_high: 0.0004", grpo.DefaultEpsilon)

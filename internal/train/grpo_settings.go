@@ -33,7 +33,7 @@ func isSet[T comparable](v, byDefault T) bool { return v != byDefault && v != *n
 const (
 	grpoTrainingKeys = `prompts_per_step num_generations max_completion_length temperature scale_rewards updates_per_rollout
 		epsilon epsilon_high mask_truncated_completions generation_batch cache_tokens enable_thinking beta loss_type
-		importance_sampling_level advantages top_p max_sampling_rounds`
+		importance_sampling_level advantages top_p max_sampling_rounds num_iterations kl_estimator`
 	grpoRewardKeys = `rewards reward_weights reward_arguments reward_timeout`
 	grpoToolKeys   = `reward_files reward_packages tools environment_factory episode max_episode_calls separate_reasoning
 		max_episode_images max_tool_calling_iterations tool_timeout max_prompt_length max_failed_episodes done_attribute`
@@ -68,8 +68,9 @@ func (s Settings) checkGRPO(selected bool) (errs []error) {
 	}
 	reject(g.NumGenerations == 1 && g.Episode == "", "grpo.num_generations", "1 is below the minimum, 2, because rewards are compared within a group")
 	reject(g.MaxEpisodeImages > 0 && g.Updates() > 1, "grpo.updates_per_rollout", "must be 1 with train.grpo.max_episode_images, because checkpoints hold no images")
-	reject(g.Episode != "" && g.SequenceRatios() && g.Updates() > 1, "grpo.importance_sampling_level",
-		"sequence needs all of an episode in one micro-batch, which train.grpo.episode does not ensure; set it to token, or updates_per_rollout to 1")
+	reject(g.MaxEpisodeImages > 0 && g.Iterations() > 1, "grpo.num_iterations", "must be 1 with train.grpo.max_episode_images, because checkpoints hold no images")
+	reject(g.Episode != "" && g.SequenceRatios() && g.RolloutSteps() > 1, "grpo.importance_sampling_level",
+		"sequence needs all of an episode in one micro-batch, which train.grpo.episode does not ensure; set it to token, or updates_per_rollout and num_iterations to 1")
 	reject(len(g.Rewards) == 0 && !g.HasEnvironment(), "grpo.rewards", "is empty; name at least one reward, such as answer or rewards.py:FUNCTION")
 	errs = append(errs, g.CheckCode(g.MaxCompletionLength)...)
 	if g.Advantages != "" {
@@ -101,7 +102,7 @@ func (s Settings) StepsOverPrompts(prompts int) int {
 	if !s.DropsLastBatch {
 		visits += s.GRPO.PromptsPerStep - 1
 	}
-	return cmp.Or(s.Steps, max(visits/s.GRPO.PromptsPerStep, 1))
+	return cmp.Or(s.Steps, max(visits/s.GRPO.PromptsPerStep, 1)*s.GRPO.Iterations())
 }
 
 // planGRPO sets what GRPO needs of the engine on one of that many ranks.
@@ -111,7 +112,7 @@ func (s Settings) planGRPO(o *fsdp.Options, ranks int) {
 	o.VariableBatch = true
 	o.Temperature = g.Temperature
 	o.Reference = g.Beta > 0
-	o.RowWeights = g.Updates() > 1 || g.Beta > 0 // a probability ratio and the KL term depend on the row's loss
+	o.RowWeights = g.RolloutSteps() > 1 || g.Beta > 0 // a probability ratio and the KL term depend on the row's loss
 	o.KnownRowWeights, o.EvalAtTemperature = !o.RowWeights, g.Beta > 0 || g.RecomputesLogProbs(o.Int8)
 	groups, longest := (g.PromptsPerStep+ranks-1)/ranks, cmp.Or(g.LongestPrompt, max(o.SeqLen-g.MaxCompletionLength, 1))
 	if g.HasTools() { // the rows lack the schemas

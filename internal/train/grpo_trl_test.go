@@ -32,7 +32,7 @@ const tiedStep, cutOffStep = 2, 3
 
 // gradientStep returns the zero-based step whose gradients are compared: the first that can clip or has a KL term, if any.
 func gradientStep(g grpo.Settings) int {
-	if g.Updates() > 1 || g.Beta > 0 {
+	if g.RolloutSteps() > 1 || g.Beta > 0 {
 		return 1
 	}
 	return 0
@@ -56,13 +56,13 @@ func rescoreLastTokens(t *testing.T, r *Run, replies []episode.Episode) {
 
 // scriptReplies is the script of recordGRPO for single turns. It returns each rollout's completions.
 func scriptReplies(t *testing.T, r *Run, got *grpoResult) any {
-	s, updates := r.Work.Train, r.Work.Train.GRPO.Updates()
+	s, updates := r.Work.Train, r.Work.Train.GRPO.RolloutSteps()
 	completions := make([][][]int32, s.Steps/updates)
 	stop, _ := r.Data.Tokenizer.EndOfText()
 	got.Prompts = make([][][]int32, len(completions))
 	grpoOf(r).AfterSampling = func(first int, requests []episode.Start, replies []episode.Episode) {
 		for i := range replies {
-			step, rollout := first+i/s.GRPO.NumGenerations/s.GRPO.PromptsPerStep, first/updates
+			step, rollout := s.GRPO.FreshSteps(first)+i/s.GRPO.NumGenerations/s.GRPO.PromptsPerStep, first/updates
 			// The toy model rarely stops. Replacing only a last token keeps the entropies valid.
 			switch reply, n := &replies[i], 1+i%s.GRPO.NumGenerations; {
 			case step == cutOffStep:
@@ -86,7 +86,7 @@ func scriptReplies(t *testing.T, r *Run, got *grpoResult) any {
 func recordGRPO(t *testing.T, w Work, adapterDir, dir string, script func(*testing.T, *Run, *grpoResult) any) (got grpoResult) {
 	baseDir := w.Model
 	s := w.Train
-	updates := w.Train.GRPO.Updates()
+	updates := w.Train.GRPO.RolloutSteps()
 	if adapterDir != "" {
 		w.Model = adapterDir
 	}
@@ -110,8 +110,10 @@ func recordGRPO(t *testing.T, w Work, adapterDir, dir string, script func(*testi
 		if step%updates == 0 {
 			got.Advantages = append(got.Advantages, slices.Clone(grpoOf(r).Rollout.Advantages))
 		}
-		for _, p := range r.Data.Prompts.Step(step-1, s.GRPO.PromptsPerStep) {
-			rows = append(rows, json.RawMessage(p.Row))
+		if fresh := s.GRPO.FreshSteps(step); fresh > s.GRPO.FreshSteps(step-1) {
+			for _, p := range r.Data.Prompts.Step(fresh-1, s.GRPO.PromptsPerStep) {
+				rows = append(rows, json.RawMessage(p.Row))
+			}
 		}
 	}}
 	_, err := r.Train(t.Context(), &saw)
@@ -227,11 +229,15 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		{"gspo-kl-masked", chat, "", "group", 1, nil, "scored", 3, 0.01, true, 0.04},
 		{"gspo-dapo-lora", plain, adapterDir, "group", 0.3, nil, "scored", 3, 0.01, false, 0},
 		{"token-advantages", chat, "", "group", 0.7, nil, "scored", 3, 0, true, 0.04},
+		{"iterations-k3", chat, "", "group", 1, nil, "scored", 3, 0, false, 0.04},
+		{"iterations-gspo", plain, adapterDir, "group", 0.3, nil, "scored", 3, 0.01, false, 0},
 		{"group-loss", plain, "", "group", 1, nil, "scored", 1, 0, false, 0},
 	}
 	const advantages = "../../tools/golden/grpo/advantages.py:"
 	losses := map[string]grpo.Settings{
 		"token-advantages":   {LossType: "grpo", Advantages: advantages + "by_token"},
+		"iterations-k3":      {NumIterations: 2, KLEstimator: "k3"},
+		"iterations-gspo":    {NumIterations: 2, ImportanceSamplingLevel: "sequence", Epsilon: 0.0003},
 		"group-loss":         {Advantages: advantages + "listwise"},
 		"grpo-kl-masked":     {LossType: "grpo"},
 		"dr_grpo-top-p":      {LossType: "dr_grpo", TopP: 0.6},
@@ -249,7 +255,7 @@ func TestGRPOMatchesTRL(t *testing.T) {
 		w, dir := base, filepath.Join(root, c.name)
 		w.Data.Path = []string{filepath.Join(dir, "rows.jsonl")}
 		noError(t, errors.Join(os.Mkdir(dir, 0o777), os.WriteFile(w.Data.Path[0], rows, 0o666)))
-		w.Train.Steps = 4 + min(c.updates, 2)
+		w.Train.Steps = (4 + min(c.updates, 2)) * losses[c.name].Iterations()
 		w.Train.Batch = 0
 		w.Train.LR = 3e-3
 		w.Train.Clip = 1e3
@@ -262,7 +268,8 @@ func TestGRPOMatchesTRL(t *testing.T) {
 			UpdatesPerRollout: c.updates, Epsilon: cmp.Or(losses[c.name].Epsilon, 0.02), EpsilonHigh: c.epsilonHigh,
 			MaskTruncatedCompletions: c.mask, Beta: c.beta,
 			LossType: losses[c.name].LossType, ImportanceSamplingLevel: losses[c.name].ImportanceSamplingLevel, TopP: losses[c.name].TopP,
-			Advantages: losses[c.name].Advantages,
+			Advantages: losses[c.name].Advantages, NumIterations: losses[c.name].NumIterations,
+			KLEstimator: losses[c.name].KLEstimator,
 		}
 		results[c.name] = recordGRPO(t, w, c.adapter, dir, scriptReplies)
 	}
@@ -274,7 +281,7 @@ func TestGRPOMatchesTRL(t *testing.T) {
 			got := results[c.name]
 			want := readGRPOResult(t, filepath.Join(root, c.name), got)
 			const clipped = "completions/clipped_ratio"
-			if s := want.Steps; s[0][clipped] == 0 || s[0][clipped] == 1 || got.Steps[cutOffStep][clipped] != 1 ||
+			if s := want.Steps; s[0][clipped] == 0 || s[0][clipped] == 1 || got.Steps[cutOffStep*losses[c.name].Iterations()][clipped] != 1 ||
 				(s[tiedStep]["grad_norm"] != 0) != (c.beta > 0) {
 				t.Errorf("the steps do not cover ties and cut-off replies: %v", s)
 			}

@@ -35,6 +35,7 @@ func recordedSettings(config any) Settings {
 	keys, _ := section["grpo"].(map[string]any)
 	rewards, _ := keys["rewards"].([]string)
 	updates, _ := keys["updates_per_rollout"].(int)
+	iterations, _ := keys["num_iterations"].(int)
 	tools, _ := keys["tools"].([]string)
 	environment, _ := keys["environment_factory"].(string)
 	beta, _ := keys["beta"].(float64)
@@ -44,7 +45,7 @@ func recordedSettings(config any) Settings {
 	episode, _ := keys["episode"].(string)
 	return Settings{Objective: name, GRPO: grpo.Settings{
 		Rewards: rewards, UpdatesPerRollout: updates, Tools: tools, EnvironmentFactory: environment, Beta: beta, MaxFailedEpisodes: maxFailed,
-		MaxSamplingRounds: rounds, Episode: episode, Advantages: advantages,
+		MaxSamplingRounds: rounds, Episode: episode, Advantages: advantages, NumIterations: iterations,
 	}}
 }
 

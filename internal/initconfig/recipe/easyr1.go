@@ -19,7 +19,8 @@ const (
 )
 
 var easyR1Keys = rolloutKeys{
-	rollout: "data.rollout_batch_size", miniBatch: easyActor + "global_batch_size", group: "worker.rollout.n",
+	iterations: easyActor + "ppo_epochs",
+	rollout:    "data.rollout_batch_size", miniBatch: easyActor + "global_batch_size", group: "worker.rollout.n",
 	epochs: "trainer.total_epochs", steps: "trainer.max_steps", evalEvery: "trainer.val_freq",
 	warmupSteps: easyActor + "optim.lr_warmup_steps", warmupRatio: easyActor + "optim.lr_warmup_ratio",
 	schedule: easyActor + "optim.lr_scheduler_type", minRatio: easyActor + "optim.min_lr_ratio", betas: easyActor + "optim.betas",

@@ -151,7 +151,7 @@ func (l llamaFactory) carryParts(r *Recipe) {
 			r.addParts("train.unfreeze", "resize_vocab", "embed_tokens", "lm_head")
 		}
 		if targets != nil && vision.encoder {
-			r.noteNamedVisionTargets("lora_target", targets)
+			vision.adapts = hasNameIn(targets)
 		}
 		if vision.merger && r.rows().usesEncoder() {
 			r.differs(vision.mergerKey, "the merger stays frozen; under LoRA, LLaMA-Factory adapts only those of its layers that share a target's name")

@@ -12,6 +12,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/model/vision"
 )
 
 // This file carries what is trained: adapters, frozen parts and the vision encoder.
@@ -161,6 +162,8 @@ type visionParts struct {
 	deepStackIsMerger        bool   // Qwen3-VL's further mergers count as the merger, and not as the encoder
 	key                      string // that decides about the encoder
 	mergerKey, decoderKey    string
+
+	adapts func(module string) bool // if set, it selects the encoder's linears in place of encoder and merger
 }
 
 // carryVision follows carryAdapters. Without images or videos, the encoder gets no gradient in any trainer.
@@ -173,6 +176,9 @@ func (r *Recipe) carryVision(p visionParts) {
 	}
 	if !r.rows().usesEncoder() {
 		return
+	}
+	if p.adapts != nil {
+		r.setParts("train.freeze", p.key, r.selectEncoderLinears(&p))
 	}
 	mergers := []string{"visual.merger"}
 	if p.deepStackIsMerger && strings.HasPrefix(hfcache.ModelType(r.model.Dir), "qwen3_vl") {
@@ -196,13 +202,36 @@ func (r *Recipe) carryVision(p visionParts) {
 	}
 }
 
-// noteNamedVisionTargets names the adapters that PEFT also puts on Qwen2.5-VL's encoder, whose MLPs have the decoder's names.
-func (r *Recipe) noteNamedVisionTargets(key string, targets []string) {
-	isShared := func(target string) bool {
-		return slices.Contains([]string{"gate_proj", "up_proj", "down_proj"}, target)
+// selectEncoderLinears completes p for adapters on only some linears, and returns the patterns of the others.
+func (r *Recipe) selectEncoderLinears(p *visionParts) (frozen []string) {
+	v, err := r.model.Vision()
+	if err != nil {
+		r.fail(p.key, "%v", err)
+		return nil
 	}
-	if r.rows().usesEncoder() && hfcache.ModelType(r.model.Dir) == "qwen2_5_vl" && slices.ContainsFunc(targets, isShared) {
-		r.differs(key, "only the decoder gets adapters, whereas these names also match the vision encoder's MLPs in %s", r.trainer.Name)
+	var adapted, others []string
+	for _, l := range vision.Linears(v, r.model.Config.Hidden) {
+		if name := strings.TrimPrefix(l.Name, "model."); p.adapts(name) {
+			adapted = append(adapted, name)
+		} else {
+			others = append(others, name)
+		}
+	}
+	p.encoder, p.merger = adapted != nil, adapted != nil
+	if adapted == nil {
+		return nil
+	}
+	return r.cover(others, adapted)
+}
+
+// hasNameIn is PEFT's rule for a list of targets, by which those of the decoder also match the MLPs of Qwen2.5-VL's encoder.
+// It returns nil for all linear layers.
+func hasNameIn(targets []string) func(module string) bool {
+	if targets == nil {
+		return nil
+	}
+	return func(module string) bool {
+		return slices.ContainsFunc(targets, func(target string) bool { return strings.HasSuffix(module, "."+target) })
 	}
 }
 

@@ -12,7 +12,10 @@ import (
 
 // This file has the arithmetic of verl and EasyR1, whose steps count rollouts.
 
-const maxSamplingRounds = 64 // the limit of train.grpo.max_sampling_rounds
+const (
+	maxSamplingRounds = 64 // the limit of train.grpo.max_sampling_rounds
+	klEstimatorKey    = "train.grpo.kl_estimator"
+)
 
 // rolloutKeys are a trainer's names for the keys that the two share.
 type rolloutKeys struct {
@@ -20,7 +23,7 @@ type rolloutKeys struct {
 	epochs, steps, evalEvery             string
 	warmupSteps, warmupRatio             string
 	schedule, minRatio, betas            string
-	estimator, dualClip                  string
+	estimator, dualClip, iterations      string
 	rank, alpha, targets, exclude, tower string
 
 	epochsBoundSteps bool // the run ends after its epochs, even if it has steps left
@@ -43,6 +46,7 @@ func (r *Recipe) carryRollouts(k rolloutKeys) {
 	}
 	updates := max(rollout/prompts, 1)
 	r.set("train.grpo.updates_per_rollout", updates, k.rollout+" / "+k.miniBatch)
+	updates *= r.carryIterations(k.iterations)
 	r.job.batch = fmt.Sprintf("%s × %d completions, in rollouts of %s; the GPUs do not matter",
 		text.Count(prompts, "prompt"), r.whole(k.group), text.Count(updates, "step"))
 	r.carryRolloutOptimizer(k)
@@ -116,6 +120,7 @@ func (r *Recipe) carryRolloutOptimizer(k rolloutKeys) {
 
 // carryRolloutParts follows the datasets. Both trainers train the vision encoder by default.
 func (r *Recipe) carryRolloutParts(k rolloutKeys) {
+	var adapts func(string) bool
 	tower := r.model.HasVision && !r.flag(k.tower)
 	if _, adapter := r.importer.modelName(r); r.whole(k.rank) > 0 || adapter != "" {
 		targets := allOr(r.commaList(k.targets), "all-linear")
@@ -125,13 +130,13 @@ func (r *Recipe) carryRolloutParts(k rolloutKeys) {
 		if excluded != "" && strings.Trim(excluded, ".*") != "visual" {
 			r.refuse(k.exclude, "only .*visual.* is supported; list other parts in train.freeze")
 		} else if excluded == "" && tower {
-			r.noteNamedVisionTargets(k.targets, targets)
+			adapts = hasNameIn(targets)
 		}
 		tower = tower && excluded == "" && targets == nil
 	} else {
 		r.carryFullTraining(k.rank)
 	}
-	r.carryVision(visionParts{encoder: tower, merger: tower, decoder: true, key: k.tower, mergerKey: k.tower})
+	r.carryVision(visionParts{encoder: tower, merger: tower, decoder: true, key: k.tower, mergerKey: k.tower, adapts: adapts})
 }
 
 // carryKL takes the weight of a KL term in the loss, and the name of its estimator.
@@ -142,13 +147,18 @@ func (r *Recipe) carryKL(weightKey, estimatorKey string) {
 		return
 	}
 	if estimator := r.text(estimatorKey); !slices.Contains([]string{"low_var_kl", "k3"}, estimator) {
-		r.refuse(estimatorKey, "%.40q is not supported; the KL term is always low_var_kl (k3)", estimator)
+		r.refuse(estimatorKey, "%.40q is not supported; only low_var_kl (k3) is", estimator)
 	}
-	r.noteKLRatio(weightKey)
+	r.carry(klEstimatorKey, "clamped_k3", estimatorKey)
 }
 
-func (r *Recipe) noteKLRatio(key string) {
-	r.differs(key, "the KL term is multiplied by the probability ratio, as in TRL 1.21, which changes its gradient; it is not clamped")
+// carryIterations returns the number of passes over a rollout.
+func (r *Recipe) carryIterations(key string) int {
+	n := r.positive(key)
+	if n > 1 {
+		r.carry("train.grpo.num_iterations", n, key)
+	}
+	return n
 }
 
 // carryFiltering takes the number of batches that may be generated for one rollout; 0 means any.

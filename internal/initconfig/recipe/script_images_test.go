@@ -25,3 +25,15 @@ func TestScriptImagesMatchTheProcessor(t *testing.T) {
 		t.Errorf("got the loss %.6f and the norm %.6f; the trainer has %+v", got.Loss, got.Norm, want)
 	}
 }
+
+func TestScriptWithAdaptersOnPartOfTheEncoder(t *testing.T) {
+	testtier.Full(t)
+	enterScripts(t, "latest")
+	got, err := importScript(t, "python images.py --lora")
+	must(t, err)
+	wantImport(t, got, map[string]string{
+		"train.lora.targets": "[q_proj]", "train.vision.train": "true",
+		"train.freeze": "[visual.blocks.*.attn visual.blocks.*.mlp.linear_fc2 visual.deepstack_merger_list.0.linear_fc2 visual.merger.linear_fc2]",
+	})
+	trainFirstStep(t, got)
+}

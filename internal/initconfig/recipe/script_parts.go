@@ -79,20 +79,17 @@ func (s pythonScript) carryLoRA(r *Recipe, parameters []string) {
 	if !r.model.IsAdapter {
 		r.setParts("train.freeze", a.targetsKey, r.cover(skipped, modules))
 	}
-	has := func(part string) bool {
-		return slices.ContainsFunc(vision, func(module string) bool { return strings.Contains(module, part) })
-	}
-	parts := visionParts{encoder: has(".attn.qkv") && has(".mlp."), merger: has(".merger."), decoder: modules != nil}
+	parts := visionParts{decoder: modules != nil, adapts: func(module string) bool { return slices.Contains(vision, module) }}
 	parts.key, parts.mergerKey, parts.decoderKey = a.targetsKey, a.targetsKey, a.targetsKey
 	r.carryVision(parts)
-	if r.rows().usesEncoder() && !parts.encoder && has(".blocks.") {
-		r.differs(a.targetsKey, "the vision encoder's blocks get no adapters, whereas the script gives some of their layers one")
+	if r.rows().usesEncoder() && slices.Contains(vision, "visual.patch_embed.proj") {
+		r.differs(a.targetsKey, "the vision encoder's patch projection gets no adapter")
 	}
 }
 
 var (
 	decoderPrefix = lazyregexp.New(`^(model\.language_model|language_model\.model)\.`)
-	layerNumber   = lazyregexp.New(`^model\.layers\.\d+`)
+	layerNumber   = lazyregexp.New(`^(model\.layers|visual\.blocks)\.\d+`)
 )
 
 // splitVision returns the names in the decoder and in the vision encoder, as our patterns have them.
@@ -122,12 +119,17 @@ func (r *Recipe) cover(names, others []string) (patterns []string) {
 			n++
 		}
 		prefix := strings.Join(parts[:n], ".")
-		if wildcard := layerNumber.ReplaceAllString(prefix, "model.layers.*"); !slices.Contains(byWildcard[wildcard], prefix) {
+		if wildcard := layerNumber.ReplaceAllString(prefix, "$1.*"); !slices.Contains(byWildcard[wildcard], prefix) {
 			byWildcard[wildcard] = append(byWildcard[wildcard], prefix)
 		}
 	}
+	encoder, _ := r.model.Vision() // without one, no name is in it
 	for _, wildcard := range slices.Sorted(maps.Keys(byWildcard)) {
-		if len(byWildcard[wildcard]) == r.model.Config.Layers {
+		layers := r.model.Config.Layers
+		if strings.HasPrefix(wildcard, "visual.") {
+			layers = encoder.Layers
+		}
+		if len(byWildcard[wildcard]) == layers {
 			patterns = append(patterns, wildcard)
 		} else {
 			patterns = append(patterns, byWildcard[wildcard]...)

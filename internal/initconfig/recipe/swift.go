@@ -298,8 +298,7 @@ func (s swift) carryParts(r *Recipe) {
 		}
 		r.addParts("train.unfreeze", "modules_to_save", saved...)
 		if targets != nil { // the keys for freezing apply only to all-linear
-			r.noteNamedVisionTargets(targetsKey, targets)
-			vision.encoder, vision.merger, vision.decoder = false, false, true
+			vision.encoder, vision.merger, vision.decoder, vision.adapts = false, false, true, hasNameIn(targets)
 		}
 	}
 	r.carry("train.lr", cmp.Or(r.number("learning_rate"), rate), "learning_rate")
@@ -334,6 +333,7 @@ func (swift) readTargets(r *Recipe) (targets []string, key string) {
 
 // carryVisionRate takes ms-swift's two rates, for which there is one key.
 func carryVisionRate(r *Recipe, p visionParts) {
+	p.encoder = p.encoder || p.adapts != nil && r.job.value("train.vision.train") == "true"
 	if !r.rows().usesEncoder() || !p.encoder && !p.merger {
 		return
 	}
@@ -450,7 +450,7 @@ func (s swift) carryGRPO(r *Recipe) {
 		r.differs("dynamic_sample", "each round samples only the missing groups")
 	}
 	if r.job.number("train.grpo.beta") > 0 {
-		r.noteKLRatio("beta")
+		r.set(klEstimatorKey, "clamped_k3", "as in "+r.trainer.Name)
 		checkSwiftReference(r)
 	}
 	s.carryRewards(r, length)

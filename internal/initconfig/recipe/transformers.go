@@ -242,6 +242,10 @@ func (r *Recipe) carryCompletionBatch(b batch) func(rows int) int {
 	r.set("train.grpo.prompts_per_step", prompts,
 		fmt.Sprintf("%s × %s × %s / num_generations", perDeviceKey, accumulationKey, text.Count(b.gpus, "GPU")))
 	r.carry("train.grpo.updates_per_rollout", max(rollout/step, 1), "steps_per_generation", "generation_batch_size")
+	iterations := r.carryIterations("num_iterations")
+	if iterations > 1 && rollout < b.size() {
+		r.refuse("num_iterations", "a step of %d completions would repeat a rollout of %d; here each pass has its own steps", b.size(), rollout)
+	}
 	r.job.batch = fmt.Sprintf("%s × %d completions = %s", text.Count(prompts, "prompt"), group, b)
 	if rollout > b.size() {
 		r.differs("", "the steps of a rollout take whole groups, whereas %s shuffles its completions", r.trainer.Name)
@@ -256,7 +260,7 @@ func (r *Recipe) carryCompletionBatch(b batch) func(rows int) int {
 	}
 	return func(rows int) int {
 		rollouts := rows / max(rollout/group, 1) // the sampler drops an incomplete one
-		return divideUp(rollouts*rollout, b.size())
+		return divideUp(rollouts*rollout*iterations, b.size())
 	}
 }
 

@@ -254,8 +254,7 @@ func (trl) carryParts(r *Recipe) {
 		}
 		r.carryAdapters(a)
 		r.addParts("train.unfreeze", "lora_modules_to_save", r.list("lora_modules_to_save")...)
-		r.noteNamedVisionTargets(targetsKey, a.targets)
-		vision.encoder, vision.merger = a.targets == nil, a.targets == nil
+		vision.encoder, vision.merger, vision.adapts = true, true, hasNameIn(a.targets)
 	} else {
 		r.carryFullTraining("use_peft")
 	}
@@ -281,6 +280,6 @@ func (trl) carryGRPOArguments(r *Recipe) {
 		}
 	}
 	if r.job.number("train.grpo.beta") > 0 && !r.flag("use_bias_correction_kl") {
-		r.noteKLRatio("use_bias_correction_kl")
+		r.carry(klEstimatorKey, "k3", "use_bias_correction_kl")
 	}
 }

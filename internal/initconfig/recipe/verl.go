@@ -25,7 +25,8 @@ var verlKeys = rolloutKeys{
 	epochs: "trainer.total_epochs", steps: "trainer.total_training_steps", evalEvery: "trainer.test_freq", epochsBoundSteps: true,
 	warmupSteps: verlActor + "optim.lr_warmup_steps", warmupRatio: verlActor + "optim.lr_warmup_steps_ratio",
 	schedule: verlActor + "optim.lr_scheduler_type", minRatio: verlActor + "optim.min_lr_ratio", betas: verlActor + "optim.betas",
-	estimator: "algorithm.adv_estimator", dualClip: verlActor + "clip_ratio_c", tower: verlActor + "freeze_vision_tower",
+	iterations: verlActor + "ppo_epochs",
+	estimator:  "algorithm.adv_estimator", dualClip: verlActor + "clip_ratio_c", tower: verlActor + "freeze_vision_tower",
 	rank: verlModel + "lora_rank", alpha: verlModel + "lora_alpha", targets: verlModel + "target_modules", exclude: verlModel + "exclude_modules",
 }
 

@@ -37,7 +37,7 @@ type Prompts struct{ HeldOut, MeanTokens, LongestTokens int }
 
 func assumePrompts(cfg config.Config) Prompts {
 	t := cfg.Train
-	count := cmp.Or(t.Steps, AssumedSteps) * t.GRPO.PromptsPerStep / max(t.Epochs, 1)
+	count := t.GRPO.FreshSteps(cmp.Or(t.Steps, AssumedSteps)) * t.GRPO.PromptsPerStep / max(t.Epochs, 1)
 	longest := max(min(assumedLongestPrompt, cfg.Data.SequenceLength-t.GRPO.MaxCompletionLength), 1)
 	return Prompts{int(float64(count) * cfg.Data.Holdout), (longest + 1) / 2, longest}
 }
@@ -127,11 +127,11 @@ func (p Problem) rankedRollout() predict.Rollout {
 		return predict.Rollout{}
 	}
 	g, ranks := p.Config.Train.GRPO, p.Config.Scaling.Workers
-	updates := max(g.UpdatesPerRollout, 1)
+	updates := g.RolloutSteps()
 	r := predict.Rollout{
 		Prompts: (g.PromptsPerStep + ranks - 1) / ranks, Generations: g.NumGenerations, PromptTokens: p.prompts().MeanTokens,
 		MeanReply: (g.MaxCompletionLength + 1) / 2, LongestReply: g.MaxCompletionLength,
-		Updates: updates, RolloutPrompts: (updates*g.PromptsPerStep + ranks - 1) / ranks, Reference: g.Beta > 0,
+		Updates: updates, RolloutPrompts: (g.Updates()*g.PromptsPerStep + ranks - 1) / ranks, Reference: g.Beta > 0,
 		OldPolicy: updates > 1 && (p.Config.Train.LoRA.Base == peft.Int8 || g.ImportanceSamplingLevel == "sequence"),
 	}
 	if g.Episode != "" { // priced as one growing conversation, whose observations are like the results of tools

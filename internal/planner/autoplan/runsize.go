@@ -18,7 +18,7 @@ func MeasureSize(t train.Settings, d *data.Data, scale sample.Scale, steps int) 
 	if d.Prompts != nil {
 		s.Unit = runsize.Prompt
 		s.PerStep = float64(t.GRPO.PromptsPerStep)
-		s.Epochs = float64(steps) * s.PerStep / float64(scale.Train.Times(len(d.Prompts.Train)))
+		s.Epochs = float64(t.GRPO.FreshSteps(steps)) * s.PerStep / float64(scale.Train.Times(len(d.Prompts.Train)))
 		return s
 	}
 	set := d.Train

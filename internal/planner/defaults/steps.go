@@ -309,6 +309,8 @@ func (c *Chooser) chooseGRPOSteps(p *data.Prompts, scale sample.Scale) {
 	c.Steps = steps
 	switch {
 	case c.fixed["train.grpo.prompts_per_step"]:
+	case t.GRPO.Iterations() > 1:
+		c.set(updatesKey, 1, "train.grpo.num_iterations already spreads a rollout over several steps")
 	case t.GRPO.MaxEpisodeImages > 0 || t.GRPO.Episode != "" && t.GRPO.ImportanceSamplingLevel == "sequence":
 		c.set(updatesKey, 1, "episodes with new images or with GSPO allow no more")
 	case steps >= targetGRPOSteps:

@@ -65,7 +65,7 @@ func (t *Trainer) weighBranch(local, global int, b episode.Branch) rollout.Compl
 	}
 	scale := 0.0
 	if !isMasked {
-		scale = float64(r.End-r.First) * t.lossFactor(c.SequenceTokens)
+		scale = float64(r.parts) * t.lossFactor(c.SequenceTokens)
 	}
 	c.KL = float32(t.Beta * scale)
 	for at, token := range b.Sampled {

@@ -39,7 +39,7 @@ func groupBudget(index, rollouts int) int {
 // chooseGroups returns some of this rank's groups of a scored rollout: the one whose rewards differ most,
 // shortened if need be, and then the first others that fit the budget. Prompts are shuffled, so those are a random sample.
 func (t *Trainer) chooseGroups(r *Rollout) (groups []record.CompletionGroup) {
-	n := t.Updates()
+	n := t.RolloutSteps()
 	budget := groupBudget(r.First/n, (t.Steps+n-1)/n)
 	if budget == 0 {
 		return nil

@@ -22,6 +22,17 @@ const DefaultEpsilon = 0.2
 // Updates returns UpdatesPerRollout, which settings built in Go may leave 0.
 func (s Settings) Updates() int { return max(s.UpdatesPerRollout, 1) }
 
+// Iterations returns NumIterations, which settings built in Go may leave 0.
+func (s Settings) Iterations() int { return max(s.NumIterations, 1) }
+
+// RolloutSteps returns the steps that one rollout serves. All but the first are off-policy.
+func (s Settings) RolloutSteps() int { return s.Updates() * s.Iterations() }
+
+// FreshSteps returns how many of a run's first steps train on new prompts, and so are no later pass over a rollout.
+func (s Settings) FreshSteps(steps int) int {
+	return steps/s.RolloutSteps()*s.Updates() + min(steps%s.RolloutSteps(), s.Updates())
+}
+
 // topP returns TopP, which settings built in Go may leave 0.
 func (s Settings) topP() float64 { return cmp.Or(s.TopP, 1) }
 

@@ -54,7 +54,7 @@ func (s Settings) MetricNames() (steps, evaluations []string) {
 		names = append(names, failedMetric)
 	}
 	steps = slices.Concat(names, []string{"frac_reward_zero_std", "entropy", LogProbGapMetric, "num_tokens", "step_time", "generation_time", "reward_time"})
-	if s.Updates() > 1 {
+	if s.RolloutSteps() > 1 {
 		steps = append(steps, ClipMetrics...)
 	}
 	if s.Beta > 0 {

@@ -13,7 +13,7 @@ import (
 // pass. An int8 base amplifies the rounding differences from sampling so much that they would clip tokens.
 // GSPO's bounds, such as 0.0003, are narrower than the differences in bf16.
 func (s Settings) RecomputesLogProbs(int8Base bool) bool {
-	return (int8Base || s.SequenceRatios()) && s.Updates() > 1
+	return (int8Base || s.SequenceRatios()) && s.RolloutSteps() > 1
 }
 
 // recomputeLogProbs replaces the log-probabilities of the episodes that the rollout's later steps train, so a
@@ -22,7 +22,7 @@ func (s Settings) RecomputesLogProbs(int8Base bool) bool {
 func (t *Trainer) recomputeLogProbs(ctx context.Context) error {
 	r, e := t.Rollout, t.Generator.Engine
 	var computed []oldLogProbs
-	for step := r.First + 1; step < r.End; step++ {
+	for step := r.First + 1; step < r.End && step <= r.First+r.parts; step++ {
 		groups, _ := t.stepGroups(step)
 		batches, err := t.pack(groups, 0)
 		if err != nil {

@@ -116,6 +116,6 @@ func (t *Trainer) addRoundMetrics(m record.Metrics, step int, kept Scores) {
 	r := t.Rollout
 	from, to := r.groupsOf(step)
 	m[roundsMetric] = float64(1 + slices.Max(r.rounds[from:to]))
-	m[ReplacedMetric] = float64(len(r.replaced[step-r.First].Rewards) / t.NumGenerations)
+	m[ReplacedMetric] = float64(len(r.replaced[r.partOf(step)].Rewards) / t.NumGenerations)
 	m[leftTiedMetric] = float64(len(kept.tiedGroups(t.NumGenerations)))
 }

@@ -56,6 +56,9 @@ func (t *Trainer) digest(r *Rollout) string {
 	if t.DoneAttribute != "" {
 		identity = fmt.Appendln(identity, t.DoneAttribute)
 	}
+	if t.Iterations() > 1 {
+		identity = fmt.Appendln(identity, "iterations", t.NumIterations)
+	}
 	if t.topP() < 1 {
 		identity = fmt.Appendln(identity, "top_p", t.TopP)
 	}
@@ -193,7 +196,7 @@ func (t *Trainer) Save(steps int) (description []byte, tensors map[string][]floa
 		saved.Rounds = r.rounds
 		saved.Replaced = map[int][][]uint64{}
 		for step := steps; step < r.End; step++ {
-			saved.Replaced[step] = mapCells(r.replaced[step-r.First].columns(), math.Float64bits)
+			saved.Replaced[r.First+r.partOf(step)] = mapCells(r.replaced[r.partOf(step)].columns(), math.Float64bits)
 		}
 	}
 	description, _ = json.Marshal(saved) // it has no floats

@@ -36,9 +36,9 @@ const (
 )
 
 // Prepare begins a step, counted from 0. It returns the micro-batches of each rank, and the number by which
-// the step divides its loss. It is collective. Rollouts end at multiples of updates_per_rollout, and with the run.
+// the step divides its loss. It is collective. Rollouts end at multiples of RolloutSteps, and with the run.
 func (t *Trainer) Prepare(ctx context.Context, step int) (microBatches, terms int, err error) {
-	s, n := &t.step, t.Updates()
+	s, n := &t.step, t.RolloutSteps()
 	*s = (stepState{number: step, sums: make([]float64, numStepSums)})
 	if n > 1 {
 		s.sums = make([]float64, numStepSums+clipSumsLen(t.Generator.Engine.Plan.Mesh.Size()))
@@ -109,7 +109,7 @@ func (t *Trainer) WeighRows(losses, weights []float32) {
 		t.clip().Weigh(m, losses, weights)
 	}
 	if t.Beta > 0 {
-		m.AddKL(losses, t.onPolicy(), weights)
+		m.AddKL(rollout.KLEstimator(t.KLEstimator), losses, t.onPolicy(), weights)
 	}
 }
 
@@ -125,7 +125,7 @@ func (t *Trainer) Add(losses []float32) float64 {
 		s.clipped.add(t.clip(), s.current, losses, t.Generator.Engine.Plan.Rank)
 	}
 	if t.Beta > 0 {
-		sum, scaled := s.current.SumKL(losses, t.onPolicy(), t.lossFactor)
+		sum, scaled := s.current.SumKL(rollout.KLEstimator(t.KLEstimator), losses, t.onPolicy(), t.lossFactor)
 		s.sums[klSum] += sum
 		s.sums[scaledKLSum] += scaled
 	}
@@ -143,8 +143,8 @@ func (t *Trainer) Describe(out record.StepReport, earlierTokens int64) record.St
 	s := &t.step
 	size := t.NumGenerations
 	from, to := r.groupsOf(s.number)
-	scores, divisor := r.scores.slice(from*size, to*size), float64(r.Terms)/float64(r.End-r.First)
-	sampled := scores.Append(r.replaced[s.number-r.First])
+	scores, divisor := r.scores.slice(from*size, to*size), float64(r.Terms)/float64(r.parts)
+	sampled := scores.Append(r.replaced[r.partOf(s.number)])
 	m := t.Metrics(sampled)
 	out.Targets = int(total(scores.counts[sampledTokens]))
 	out.Examples = len(scores.Rewards)

@@ -33,6 +33,8 @@ type Rollout struct {
 	First, End int
 	Episodes   []episode.Episode // of this rank, in the order of OwnIndexes
 
+	parts int // the steps of one pass over the episodes
+
 	// Of all ranks, step after step.
 	prompts    []*data.Prompt
 	scores     Scores    // zero until it is scored
@@ -42,7 +44,7 @@ type Rollout struct {
 	addedSequences int // to one for each episode, by model.score
 
 	rounds   []int    // by group: the sampling round that it is from, counted from 0
-	replaced []Scores // by step: those of the tied groups that later rounds replaced
+	replaced []Scores // by part: those of the tied groups that later rounds replaced
 
 	user userAdvantages // zero without train.grpo.advantages
 
@@ -52,12 +54,12 @@ type Rollout struct {
 }
 
 func (t *Trainer) newRollout(first, end int) *Rollout {
-	r := &Rollout{First: first, End: end}
-	for step := first; step < end; step++ {
-		r.prompts = append(r.prompts, t.Prompts.Step(step, t.PromptsPerStep)...)
+	r := &Rollout{First: first, End: end, parts: min(end-first, t.Updates())}
+	for part := range r.parts {
+		r.prompts = append(r.prompts, t.Prompts.Step(t.FreshSteps(first)+part, t.PromptsPerStep)...)
 	}
 	r.rounds = make([]int, len(r.prompts))
-	r.replaced = make([]Scores, end-first)
+	r.replaced = make([]Scores, r.parts)
 	return r
 }
 
@@ -66,9 +68,11 @@ func (r *Rollout) covers(step int) bool { return r != nil && r.First <= step && 
 
 // groupsOf returns the range of r.prompts that a step trains on.
 func (r *Rollout) groupsOf(step int) (from, to int) {
-	perStep := len(r.prompts) / (r.End - r.First)
-	return (step - r.First) * perStep, (step - r.First + 1) * perStep
+	perStep := len(r.prompts) / r.parts
+	return r.partOf(step) * perStep, (r.partOf(step) + 1) * perStep
 }
+
+func (r *Rollout) partOf(step int) int { return (step - r.First) % r.parts }
 
 // sample generates a group for each prompt of the steps [first,end).
 func (t *Trainer) sample(ctx context.Context, first, end int) (_ *Rollout, err error) {

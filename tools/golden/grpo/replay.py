@@ -126,6 +126,7 @@ def replay(directory: Path) -> None:
     case = json.loads((directory / "case.json").read_text())
     grpo, adam, completions = case["GRPO"], case["Optimizer"], case["Completions"]
     updates, compared = grpo["UpdatesPerRollout"], StepGradients(case["GradientStep"])
+    passes = grpo["NumIterations"] or 1
     iterations, tools = grpo["MaxToolCallingIterations"], [definition(spec) for spec in grpo["Tools"] or []]
     tokenizer = transformers.AutoTokenizer.from_pretrained(case["Model"])
     if tools:  # TRL does not know the test's chat template, whose calls are Qwen3's
@@ -133,7 +134,8 @@ def replay(directory: Path) -> None:
     args = GRPOConfig(
         output_dir=str(directory), use_cpu=True, bf16=False, activation_checkpointing=False, report_to=[],
         save_strategy="no", disable_tqdm=True, logging_steps=1, shuffle_dataset=False,
-        max_steps=len(completions) * updates, per_device_train_batch_size=len(completions[0]) // updates,
+        max_steps=len(completions) * updates * passes, per_device_train_batch_size=len(completions[0]) // updates,
+        num_iterations=passes, use_bias_correction_kl=grpo["KLEstimator"] != "k3",
         steps_per_generation=updates, epsilon=grpo["Epsilon"], epsilon_high=grpo["EpsilonHigh"] or None,
         loss_type=grpo["LossType"] or "dapo", importance_sampling_level=grpo["ImportanceSamplingLevel"] or "token",
         top_p=grpo["TopP"] or 1.0, mask_truncated_completions=grpo["MaskTruncatedCompletions"],

@@ -143,7 +143,6 @@
   model: Qwen3-VL
   rows: swift prompts
   validation: true
-  refused: [num_iterations] # each completion is trained twice
 
 - repository: justairr/SATORI-R1
   commit: 8857b30f6a0931f5a2db566dbd1e91607eea481f

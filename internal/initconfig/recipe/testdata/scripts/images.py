@@ -3,6 +3,7 @@
 import json
 import sys
 
+from peft import LoraConfig, get_peft_model
 from PIL import Image
 from transformers import AutoImageProcessor, AutoModelForImageTextToText, AutoTokenizer, Trainer, TrainingArguments
 
@@ -10,6 +11,8 @@ NAME = "Qwen3-VL-tiny"
 tokenizer, processor = AutoTokenizer.from_pretrained(NAME), AutoImageProcessor.from_pretrained(NAME, max_pixels=512)
 model = AutoModelForImageTextToText.from_pretrained(NAME, dtype="float32")
 model.model.visual.blocks.requires_grad_(False)
+if "--lora" in sys.argv:
+    model = get_peft_model(model, LoraConfig(target_modules=["q_proj", "linear_fc1"]))
 
 
 def collate(rows):
