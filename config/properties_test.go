@@ -35,7 +35,7 @@ func TestKeysThatResumeCompares(t *testing.T) {
 	add(configkey.Fixed, "scaling.sharding", "reduce_dtype compress.weights compress.gradients")
 	add(configkey.Fixed, "train", "objective steps epochs examples_per_step max_examples_per_step batch precision lr min_lr schedule warmup warmup_ratio decay_steps clip seed")
 	add(configkey.Fixed, "train.dpo", "beta sft_weight loss_type simpo_gamma")
-	add(configkey.Fixed, "train.optimizer", "beta1 beta2 eps weight_decay stochastic_rounding")
+	add(configkey.Fixed, "train.optimizer", "beta1 beta2 eps weight_decay stochastic_rounding skip_bias_correction")
 	add(configkey.Fixed, "train.lora", "rank alpha dropout targets base")
 	add(configkey.Fixed, "train", "freeze unfreeze new_tokens loss_mean")
 	add(configkey.Fixed, "train.vision", "train lr")

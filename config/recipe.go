@@ -31,7 +31,7 @@ func (b *Binding) recipeError(file string, pairs []*ast.MappingValueNode) error 
 		return fmt.Errorf("looks like another trainer's recipe: %d keys are unknown, such as %s\n"+
 			"write a config with gofsdp init run.yaml --model MODEL --data FILE; docs/migrating.md shows how to port the other keys",
 			unknown, r.foreign[0])
-	case trainerkeys.Verl, trainerkeys.EasyR1:
+	case trainerkeys.Verl, trainerkeys.EasyR1, trainerkeys.VerlSFT, trainerkeys.MLX:
 		return fmt.Errorf("looks like a recipe for %s; write a config from its command:\n  gofsdp init ported.yaml -- %s",
 			trainer.Name, trainer.Command(text.ShellJoin(file), r.keys))
 	default:

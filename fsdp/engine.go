@@ -524,6 +524,9 @@ func (e *Engine) Update(h Hyper) error {
 	x[device.HyperGradScale] = float32(h.GradScale)
 	x[device.HyperBias1] = float32(1 / (1 - math.Pow(beta1, float64(h.Step))))
 	x[device.HyperBias2] = float32(1 / math.Sqrt(1-math.Pow(beta2, float64(h.Step))))
+	if e.Plan.Optimizer.SkipBiasCorrection {
+		x[device.HyperBias1], x[device.HyperBias2] = 1, 1
+	}
 	x[device.HyperStep] = float32(h.Step)
 	if t := e.Plan.tower.hyper; !t.Absent() {
 		ofTower := e.mail(t).F32()

@@ -57,6 +57,8 @@ type Optimizer struct {
 	Eps         float64 `yaml:"eps" default:"1e-8" min:"0" help:"Term added to the denominator for numerical stability."`
 	WeightDecay float64 `yaml:"weight_decay" default:"0.1" min:"0" help:"Decoupled weight decay; not applied to norms and biases."`
 	Stochastic  bool    `yaml:"stochastic_rounding" default:"false" help:"Round the bf16 copy of the weights stochastically instead of to nearest (bf16 only)."`
+
+	SkipBiasCorrection bool `yaml:"skip_bias_correction" json:",omitempty" default:"false" help:"Leave the moments uncorrected for their start at 0, as MLX does. With a beta2 of 0.999, the first hundred steps are then 3 to 6 times as large."`
 }
 
 // Options say what a Plan is to contain.

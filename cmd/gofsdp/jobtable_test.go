@@ -174,6 +174,7 @@ var jobTable = pairwise.Table{
 	// At the higher rate, DPO's chosen answers can collapse, and the run then rightly fails.
 	drawn("train.lr", "2e-3 5e-4", func(j jobChoice, value string) bool { return (value == "5e-4") == j.dpo() }),
 	drawn("train.seed", "- 7"),
+	drawn("train.optimizer.skip_bias_correction", "- true"),
 	drawn("train.optimizer.stochastic_rounding", "- true", with("train.precision", "bf16")),
 	drawn("train.eval_every", "- 1"),
 	drawn("train.eval_packs", "- 1"),

@@ -147,11 +147,12 @@ var keyTrials = map[string]keyTrial{
 	"train.baseline":              changes("show"),
 	"train.drift":                 changes("true", "data.sequence_length=256"),
 
-	"train.optimizer.beta1":               changes("0.5"),
-	"train.optimizer.beta2":               changes("0.5"),
-	"train.optimizer.eps":                 changes("1e-2"),
-	"train.optimizer.weight_decay":        changes("0.5"),
-	"train.optimizer.stochastic_rounding": changes("true", "train.precision=bf16"),
+	"train.optimizer.beta1":                changes("0.5"),
+	"train.optimizer.beta2":                changes("0.5"),
+	"train.optimizer.eps":                  changes("1e-2"),
+	"train.optimizer.weight_decay":         changes("0.5"),
+	"train.optimizer.skip_bias_correction": changes("true"),
+	"train.optimizer.stochastic_rounding":  changes("true", "train.precision=bf16"),
 
 	"train.dpo.beta":        changes("0.7"),
 	"train.dpo.sft_weight":  changes("0.5"),

@@ -86,6 +86,10 @@ func (t *Trainer) Command(file string, keys []string) string {
 	switch {
 	case t == Verl:
 		return "python -m verl.trainer.main_ppo ARGUMENTS"
+	case t == VerlSFT:
+		return "python -m verl.trainer.sft_trainer ARGUMENTS"
+	case t == MLX:
+		return "mlx_lm lora --config " + file
 	case t == EasyR1 && file == "":
 		return "python -m verl.trainer.main ARGUMENTS"
 	case t == EasyR1:

@@ -87,8 +87,10 @@ var (
 	TRL          = &Trainer{"TRL", "1.21", []string{"trl", "transformers"}}
 	Verl         = &Trainer{"verl", "0.10.0", []string{"verl"}}
 	EasyR1       = &Trainer{"EasyR1", "0.3.3", []string{"easyr1"}}
+	VerlSFT      = &Trainer{"verl's SFT", "0.10.0", []string{"verlsft"}}
+	MLX          = &Trainer{"mlx-lm", "0.32", []string{"mlx"}}
 
-	Trainers = []*Trainer{TRL, LLaMAFactory, Swift, Verl, EasyR1}
+	Trainers = []*Trainer{TRL, LLaMAFactory, Swift, Verl, EasyR1, VerlSFT, MLX}
 )
 
 type table struct {
@@ -98,7 +100,7 @@ type table struct {
 }
 
 // tableNames is the order in which Advice searches.
-var tableNames = []string{"others", "transformers", "trl", "llamafactory", "verl", "easyr1", "swift"}
+var tableNames = []string{"others", "transformers", "trl", "llamafactory", "verl", "easyr1", "swift", "verlsft", "mlx"}
 
 var tables = sync.OnceValue(func() map[string]*table {
 	all := map[string]*table{}

@@ -177,7 +177,7 @@ test-scripts: need-go need-cc $(patsubst %,.venv/%/ready,model trl pixels $(if $
 GOFSDP_GITHUB ?= https://raw.githubusercontent.com/{owner}/{name}
 
 .PHONY: test-recipes
-test-recipes: need-go need-cc $(patsubst %,.venv/%/ready,llamafactory swift verl model trl pixels) ## Compare init's imports with the real trainers (network once, Python, 6 GB)
+test-recipes: need-go need-cc $(patsubst %,.venv/%/ready,llamafactory swift verl mlx model trl pixels) ## Compare init's imports with the real trainers (network once, Python, 6 GB)
 	FULL=1 GOFSDP_TRAINERS=$(CURDIR)/.venv GOFSDP_GITHUB='$(GOFSDP_GITHUB)' \
 		$(GO_TEST) -count=1 -timeout=30m -run 'RealTrainers|PublicRecipes' ./internal/initconfig/recipe $(ARGS)
 

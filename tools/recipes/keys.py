@@ -48,7 +48,7 @@ def trl() -> dict[str, Defaults]:
     return {"trl " + name: of_dataclasses(*script.make_parser().dataclass_types) for name, script in commands.items()}
 
 
-def verl() -> dict[str, Defaults]:
+def verl(config: str = "ppo_trainer", command: str = "verl") -> dict[str, Defaults]:
     """Hydra composes the config without importing verl, which needs a GPU stack."""
     from hydra import compose, initialize_config_dir
     from omegaconf import OmegaConf
@@ -56,8 +56,18 @@ def verl() -> dict[str, Defaults]:
     spec = importlib.util.find_spec("verl")
     assert spec and spec.origin
     with initialize_config_dir(str(Path(spec.origin).parent / "trainer/config"), version_base=None):
-        tree: Any = OmegaConf.to_container(compose("ppo_trainer"))
-    return {"verl": flatten(tree)}
+        tree: Any = OmegaConf.to_container(compose(config))
+    return {command: flatten(tree)}
+
+
+def verlsft() -> dict[str, Defaults]:
+    return verl("sft_trainer_engine", "verl sft")
+
+
+def mlx() -> dict[str, Defaults]:
+    from mlx_lm.lora import CONFIG_DEFAULTS
+
+    return {"mlx sft": flatten(CONFIG_DEFAULTS)}
 
 
 def easyr1() -> dict[str, Defaults]:
@@ -82,5 +92,5 @@ def easyr1() -> dict[str, Defaults]:
 
 
 if __name__ == "__main__":
-    trainers = {f.__name__: f for f in (llamafactory, swift, trl, verl, easyr1)}
+    trainers = {f.__name__: f for f in (llamafactory, swift, trl, verl, verlsft, mlx, easyr1)}
     print(json.dumps(trainers[sys.argv[1]](), default=str))

@@ -46,7 +46,8 @@ const knownCommands = `init reads these commands:
   llamafactory-cli train RECIPE.yaml
   swift sft|rlhf ARGUMENTS
   trl sft|dpo|grpo ARGUMENTS
-  python -m verl.trainer.main_ppo ARGUMENTS
+  mlx_lm lora ARGUMENTS
+  python -m verl.trainer.main_ppo|sft_trainer ARGUMENTS
   python -m verl.trainer.main config=RECIPE.yaml  (EasyR1)
 docs/migrating.md shows how to port other recipes`
 
@@ -148,7 +149,7 @@ func (c *command) recognize(own script.Command, args []string) error {
 	}
 	action := module[strings.LastIndex(module, ".")+1:]
 	isScript := strings.HasSuffix(program, ".py")
-	if !isScript && is("llamafactory-cli", "lmf", "swift", "trl") || is("llamafactory.cli", "swift.cli.main", "trl.cli") {
+	if !isScript && is("llamafactory-cli", "lmf", "swift", "trl", "mlx_lm") || is("llamafactory.cli", "swift.cli.main", "trl.cli") {
 		action = ""
 		if len(args) > 0 {
 			action, args = args[0], args[1:]
@@ -166,6 +167,10 @@ func (c *command) recognize(own script.Command, args []string) error {
 		c.trainer, c.importer, actions = trainerkeys.TRL, trl{trainerkeys.Scope(action)}, []string{"sft", "dpo", "grpo"}
 	case is("verl.trainer.main_ppo"):
 		c.trainer, c.importer, c.interpolates = trainerkeys.Verl, verl{}, true
+	case is("verl.trainer.sft_trainer", "verl.trainer.sft_trainer_ray"):
+		c.trainer, c.importer, c.interpolates = trainerkeys.VerlSFT, verlSFT{}, true
+	case !isScript && is("mlx_lm") || is("mlx_lm.lora"):
+		c.trainer, c.importer, actions = trainerkeys.MLX, mlx{}, []string{"lora"}
 	case is("verl.trainer.main"):
 		c.trainer, c.importer, c.interpolates = trainerkeys.EasyR1, easyR1{}, true
 	case (isScript || own.IsModule || strings.HasSuffix(program, ".ipynb")) && !isOtherTrainer(program, args):

@@ -100,18 +100,32 @@ func (want firstStep) compare(t *testing.T, got firstStep) {
 
 var errFirstStep = errors.New("the first step is done")
 
+// stepRecorder ends a run when it is full.
+type stepRecorder []firstStep
+
 // Step implements train.Reporter.
-func (s *firstStep) Step(r record.StepReport) error {
-	s.Loss, s.Norm = r.Loss, r.Norm
+func (s *stepRecorder) Step(r record.StepReport) error {
+	*s = append(*s, firstStep{Loss: r.Loss, Norm: r.Norm})
+	if len(*s) < cap(*s) {
+		return nil
+	}
 	return errFirstStep
 }
 
 // Evaluated implements train.Reporter.
-func (*firstStep) Evaluated(int, train.Evaluation) error { return nil }
+func (*stepRecorder) Evaluated(int, train.Evaluation) error { return nil }
 
 // trainFirstStep also returns the run's number of steps.
-func trainFirstStep(t *testing.T, cfg imported) (got firstStep, steps int) {
+func trainFirstStep(t *testing.T, cfg imported) (_ firstStep, steps int) {
 	t.Helper()
+	got, steps := trainSteps(t, cfg, 1)
+	return got[0], steps
+}
+
+// trainSteps is trainFirstStep for the first n steps.
+func trainSteps(t *testing.T, cfg imported, n int) (_ []firstStep, steps int) {
+	t.Helper()
+	got := make(stepRecorder, 0, n)
 	cfg.Train.Precision = "f32"
 	dev, err := cpu.New(cpu.Options{Threads: 1})
 	must(t, err)

@@ -96,14 +96,18 @@ func (r *Recipe) carryRollouts(k rolloutKeys) {
 	}
 }
 
-func (r *Recipe) carryRolloutOptimizer(k rolloutKeys) {
-	betas := r.list(k.betas)
+func (r *Recipe) carryBetas(key string) {
+	betas := r.list(key)
 	if len(betas) != 2 || !isNumber(betas[0]) || !isNumber(betas[1]) {
-		r.fail(k.betas, "expected two numbers, such as [0.9,0.999]")
-	} else {
-		r.carry("train.optimizer.beta1", betas[0], k.betas)
-		r.carry("train.optimizer.beta2", betas[1], k.betas)
+		r.fail(key, "expected two numbers, such as [0.9,0.999]")
+		return
 	}
+	r.carry("train.optimizer.beta1", betas[0], key)
+	r.carry("train.optimizer.beta2", betas[1], key)
+}
+
+func (r *Recipe) carryRolloutOptimizer(k rolloutKeys) {
+	r.carryBetas(k.betas)
 	schedule := r.text(k.schedule)
 	if schedule != "constant" && schedule != "cosine" {
 		r.refuse(k.schedule, "%.40q is not supported; constant and cosine are", schedule)

@@ -314,7 +314,9 @@ func digestExamples(set *pack.Dataset) (digests []string) {
 }
 
 // keyLists are the arguments of tools/recipes/keys.py, with the environment of each.
-var keyLists = map[string]string{"llamafactory": "llamafactory", "swift": "swift", "trl": "trl", "verl": "verl", "easyr1": "verl"}
+var keyLists = map[string]string{
+	"llamafactory": "llamafactory", "swift": "swift", "trl": "trl", "verl": "verl", "easyr1": "verl", "verlsft": "verl", "mlx": "mlx",
+}
 
 func TestRealTrainersHaveRecordedKeys(t *testing.T) {
 	for trainer, environment := range keyLists {
@@ -341,7 +343,7 @@ func TestRealTrainersHaveRecordedKeys(t *testing.T) {
 func TestTablesMatchRecordedKeys(t *testing.T) {
 	for name, trainer := range map[string]*trainerkeys.Trainer{
 		"llamafactory": trainerkeys.LLaMAFactory, "swift": trainerkeys.Swift, "trl": trainerkeys.TRL,
-		"verl": trainerkeys.Verl, "easyr1": trainerkeys.EasyR1,
+		"verl": trainerkeys.Verl, "easyr1": trainerkeys.EasyR1, "verlsft": trainerkeys.VerlSFT, "mlx": trainerkeys.MLX,
 	} {
 		content, err := os.ReadFile("testdata/" + name + "-keys.tsv")
 		must(t, err)

@@ -168,7 +168,7 @@ func (t trl) carryData(ctx context.Context, r *Recipe, evaluates bool) bool {
 			d.rows.columns["chosen"].lists > 0
 		if isChat {
 			r.noteUnreadColumns(d, "tools", "chat_template_kwargs")
-			t.noteChats(r)
+			r.noteReplyTokens()
 			t.noteShapes(r, d)
 		}
 	}
@@ -203,10 +203,11 @@ func (trl) carryTrainingTemplate(r *Recipe) {
 	}
 }
 
-func (trl) noteChats(r *Recipe) {
+// noteReplyTokens names the tokens of a reply that the trainer trains, and the run does not.
+func (r *Recipe) noteReplyTokens() {
 	r.noteLineBreak()
 	if r.modelThinks() && !r.is(trainerkeys.GRPO) && r.job.value("data.loss") != "all" {
-		r.differs("", "the start of a think block, or an empty one, belongs to the prompt and is not trained, whereas TRL may train it")
+		r.differs("", "the start of a think block, or an empty one, belongs to the prompt and is not trained, whereas %s may train it", r.trainer.Name)
 	}
 }
 

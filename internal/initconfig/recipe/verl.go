@@ -136,14 +136,16 @@ func (verl) carryTurns(r *Recipe) {
 	r.differs(turns+"max_parallel_calls", "all calls of a turn are run")
 }
 
-func (verl) carryData(ctx context.Context, r *Recipe) {
-	find := func(key string) (sets []*dataset) {
-		for _, path := range r.list(key) {
-			sets = append(sets, localDataset(key, path))
-		}
-		return sets
+// localDatasets returns those of the paths that a key lists.
+func (r *Recipe) localDatasets(key string) (sets []*dataset) {
+	for _, path := range r.list(key) {
+		sets = append(sets, localDataset(key, path))
 	}
-	if !r.useDatasets(ctx, "data.train_files", find("data.train_files"), find("data.val_files")) {
+	return sets
+}
+
+func (verl) carryData(ctx context.Context, r *Recipe) {
+	if !r.useDatasets(ctx, "data.train_files", r.localDatasets("data.train_files"), r.localDatasets("data.val_files")) {
 		return
 	}
 	if n := r.whole("data.train_max_samples"); n > 0 && len(r.datasets) > 1 {

@@ -120,6 +120,7 @@ var lacking = map[string]string{
 	"train.max_examples_per_step":            "0",
 	"train.new_tokens":                       "[]",
 	"train.objective":                        "sft",
+	"train.optimizer.skip_bias_correction":   "false",
 	"train.unfreeze":                         "[]",
 	"train.vision.lr":                        "0",
 	"train.vision.train":                     "false",
