@@ -47,7 +47,7 @@ func TestErrorsNameEquivalents(t *testing.T) {
 		{"worker.actor.optim.strategy=adamw_bf16", "optim: adamw_8bit", "see train.optimizer"},
 		{"ref_model=other", "ref_model: other", "always the initial model; remove the key"},
 		{"trainer.nnodes=2", "nnodes: 2", "--ranks for the GPUs of all nodes"},
-		{"use_bias_correction_kl=false", "kl_loss_type: mse", "use train.grpo.kl_estimator"},
+		{"use_bias_correction_kl=false", "use_bias_correction_kl: false", "k3 for false"},
 		{"optim.lr=1e-6", "lr: 1e-6", "did you mean train.lr or train.vision.lr?"},
 		{"n_samples_per_prompt=8", "n_samples_per_prompt: 8", "use train.grpo.num_generations"},
 		{"eps_clip_high=0.28", "eps_clip_high: 0.28", "use train.grpo.epsilon_high"},

@@ -85,7 +85,7 @@ func TestGRPOKeysNeedTheObjective(t *testing.T) {
 	values := map[string]string{
 		"reward_timeout": "1s", "tool_timeout": "1s", "scale_rewards": "none", "enable_thinking": "true", "epsilon": "0.1", "max_failed_episodes": "0.5",
 		"mask_truncated_completions": "true", "loss_type": "grpo", "importance_sampling_level": "sequence", "top_p": "0.9",
-		"reward_arguments": "{a: 1}", "separate_reasoning": "true",
+		"reward_arguments": "{a: 1}", "separate_reasoning": "true", "kl_estimator": "k3",
 	}
 	for _, f := range Bind(new(Config)).byKey["train.grpo"].fields {
 		b := Bind(new(Config))

@@ -100,11 +100,14 @@ type table struct {
 }
 
 // tableNames is the order in which Advice searches.
-var tableNames = []string{"others", "transformers", "trl", "llamafactory", "verl", "easyr1", "swift", "verlsft", "mlx"}
+var tableNames = []string{"others", "transformers", "trl", "llamafactory", "verl", "easyr1", "swift"}
+
+// Advice leaves out these tables, whose short keys, such as data and optim.lr, are more often a mistyped key of ours.
+var importedOnly = []string{"verlsft", "mlx"}
 
 var tables = sync.OnceValue(func() map[string]*table {
 	all := map[string]*table{}
-	for _, name := range tableNames {
+	for _, name := range slices.Concat(tableNames, importedOnly) {
 		text, err := files.ReadFile("tables/" + name + ".txt")
 		if err != nil {
 			panic(err)

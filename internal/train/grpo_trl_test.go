@@ -281,7 +281,8 @@ func TestGRPOMatchesTRL(t *testing.T) {
 			got := results[c.name]
 			want := readGRPOResult(t, filepath.Join(root, c.name), got)
 			const clipped = "completions/clipped_ratio"
-			if s := want.Steps; s[0][clipped] == 0 || s[0][clipped] == 1 || got.Steps[cutOffStep*losses[c.name].Iterations()][clipped] != 1 ||
+			cutOff := got.Steps[cutOffStep*losses[c.name].Iterations()]
+			if s := want.Steps; s[0][clipped] == 0 || s[0][clipped] == 1 || cutOff[clipped] != 1 ||
 				(s[tiedStep]["grad_norm"] != 0) != (c.beta > 0) {
 				t.Errorf("the steps do not cover ties and cut-off replies: %v", s)
 			}

@@ -202,6 +202,11 @@ func TestScriptMayBeAnInstalledCommand(t *testing.T) {
 			t.Errorf("%s: got: %s", command, output)
 		}
 	}
+	writeFile(t, "cloud-1.dist-info/METADATA", "Name: cloud\nVersion: 1\n")
+	writeFile(t, "cloud-1.dist-info/entry_points.txt", "[console_scripts]\nmytool = cloud:main\n")
+	if output := importProgram("PYTHONPATH=. python3 bin/mytool run"); !strings.Contains(output, "the package cloud does not use transformers") {
+		t.Errorf("want a refusal of a published package's command, got: %s", output)
+	}
 }
 
 func TestScriptStopsAtOtherFrameworks(t *testing.T) {

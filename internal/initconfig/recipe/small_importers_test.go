@@ -33,7 +33,8 @@ func enterSmallFixture(t *testing.T) {
 	writeFile(t, "Qwen3-tiny/chat_template.jinja", plainTemplate)
 	content, err := os.ReadFile("Qwen3-tiny/config.json")
 	must(t, err)
-	writeFile(t, "Qwen3-tiny/config.json", `{"rms_norm_eps": 1e-6, "tie_word_embeddings": false, `+string(content[1:])) // MLX has no defaults
+	const defaults = `{"rms_norm_eps": 1e-6, "rope_theta": 10000, "tie_word_embeddings": false, ` // MLX has none
+	writeFile(t, "Qwen3-tiny/config.json", defaults+string(content[1:]))
 }
 
 func TestRealTrainersMatchSmallSteps(t *testing.T) {

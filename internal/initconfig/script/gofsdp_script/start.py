@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import importlib.util
 import os
+import re
 import runpy
 import sys
 import traceback
+from importlib import metadata
 
 from . import (  # noqa: F401 (they patch)
     children,
@@ -24,13 +27,31 @@ from . import (  # noqa: F401 (they patch)
 )
 
 
+def check_package(kind: str, program: str) -> None:
+    """Refuses a command or a module of a published package that has no trainer, such as a client that starts a cloud job."""
+    if kind == "module":
+        spec = importlib.util.find_spec(program.partition(".")[0])
+        is_package = spec is not None and origin.is_in_library(spec.origin or "")
+        names = metadata.packages_distributions().get(program.partition(".")[0], []) if is_package else []
+        packages = [metadata.distribution(name) for name in names]
+    else:
+        commands = [] if "." in os.path.basename(program) else metadata.entry_points(name=os.path.basename(program))
+        packages = [command.dist for command in commands if command.dist]
+    for package in packages:
+        trains = any(re.match(r"(transformers|trl|unsloth)\b", requirement) for requirement in package.requires or [])
+        if not trains and package.read_text("direct_url.json") is None:  # that file marks an install from a folder
+            session.stop("command", f"the package {package.name} does not use transformers, so it did not run; give init the script that trains")
+
+
 def run(kind: str, program: str) -> None:
     if kind == "module":
         sys.path[0] = os.getcwd()
+        check_package(kind, program)
         runpy.run_module(program, run_name="__main__", alter_sys=True)
     elif program.endswith(".ipynb"):
         notebook.run(program)
     else:
+        check_package(kind, program)
         sys.path[0] = os.path.dirname(os.path.realpath(program))
         runpy.run_path(os.path.abspath(program), run_name="__main__")
 
