@@ -33,6 +33,20 @@ func TestGRPOStopWithinRolloutLosesNothing(t *testing.T) {
 	}
 }
 
+func TestGRPOStopWithinSecondIterationLosesNothing(t *testing.T) {
+	testtier.Long(t)
+	configure := grpoConfigs(t, "train.grpo.updates_per_rollout=2", "train.grpo.num_iterations=2", "train.grpo.max_sampling_rounds=2")
+	want, cfg := mustTrain(t, configure()), configure()
+	r := slices.DeleteFunc(grpoMetrics(t, want)["reward"], func(cell string) bool { return cell == "" }) // of evaluations
+	if !slices.Equal(r[:2], r[2:4]) || slices.Equal(r[:2], r[4:6]) {
+		t.Errorf("the rewards are %q; steps 3 and 4 must repeat the groups of steps 1 and 2", r)
+	}
+	for _, step := range []int{1, 3, 5} {
+		interruptAt(t, cfg, step)
+	}
+	wantSameGRPORun(t, mustTrain(t, cfg), want)
+}
+
 func TestGRPOKillWithinRolloutResumesBitIdentically(t *testing.T) {
 	testtier.Full(t) // TestGRPOAdvantagesResumeBitIdenticallyAfterKill and the GSPO test below add settings to this run
 	testtier.Long(t)

@@ -15,6 +15,9 @@ from typing import Any
 from unittest.mock import MagicMock
 
 END_OF_TURN = 259  # of the tiny models
+UNUSED_BY_VERL = (
+    "verl.models.transformers.qwen2_vl verl.utils.dataset.vision_utils verl.utils.metric tensordict tensordict.tensorclass"
+).split()
 steps: list[dict[str, float]] = []
 
 
@@ -37,9 +40,13 @@ def mlx(arguments: list[str]) -> None:
         losses.clear()
         update(optimizer, model, gradients)
 
+    def train(model: Any, **options: Any) -> None:
+        model.set_dtype(mx.float32)
+        trainer.train(model, loss=loss, **options)
+
     mx.disable_compile()
     mlx.optimizers.Optimizer.update = record
-    lora.train = lambda **options: trainer.train(loss=loss, **options)
+    lora.train = train
     sys.argv[1:] = arguments
     lora.main()
 
@@ -56,7 +63,7 @@ def verl(arguments: list[str]) -> None:
     for name in ("verl", "verl.utils", "verl.utils.dataset", "verl.utils.tokenizer"):  # their own code imports Ray
         sys.modules[name] = ModuleType(name)
         vars(sys.modules[name]).update(__path__=[str(root.parent / name.replace(".", "/"))], hf_tokenizer=None)
-    for name in ("verl.models.transformers.qwen2_vl", "verl.utils.dataset.vision_utils", "verl.utils.metric", "tensordict"):
+    for name in UNUSED_BY_VERL:
         sys.modules[name] = MagicMock()
     with initialize_config_dir(str(root / "trainer/config"), version_base=None):
         config = compose("sft_trainer_engine", arguments)

@@ -73,9 +73,7 @@ func TestPublicRecipesMatchRecords(t *testing.T) {
 		t.Run(p.Repository, func(t *testing.T) {
 			enterFixture(t)
 			must(t, os.RemoveAll("data")) // the fixture's dataset_info.json is not the recipe's
-			line := toJSON(p.importFetched(t, p.fetch(t)))
-			t.Log(line)
-			lines += line + "\n"
+			lines += toJSON(p.importFetched(t, p.fetch(t))) + "\n"
 		})
 	}
 	if strings.Count(lines, "\n") == len(list) { // not after a filter or a fatal error
