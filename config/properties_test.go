@@ -30,7 +30,7 @@ func TestKeysThatResumeCompares(t *testing.T) {
 	add(configkey.Content, "data", "path sources validation include images.root images.link_target tokenizer chat_template replay_prompts")
 	add(configkey.Fixed, "data", `format sheet rows text_key chat_rendering system instruction loss long_rows bad_rows empty_answers max_bytes holdout holdout_by holdout_hash seed
 		sequence_length whole_rows share_prefixes replay images.max_tokens images.column images.coordinates vocab_size max_sequence_length
-		limit min_kept allow assistant_prefill tool_text images.min_tokens videos.fps videos.max_frames videos.frame_tokens videos.column`)
+		limit min_kept allow assistant_prefill stop_tokens tool_text images.min_tokens videos.fps videos.max_frames videos.frame_tokens videos.column`)
 	add(configkey.Fixed, "data.template", "text prompt completion chat chosen rejected each")
 	add(configkey.Fixed, "scaling.sharding", "reduce_dtype compress.weights compress.gradients")
 	add(configkey.Fixed, "train", "objective steps epochs examples_per_step max_examples_per_step batch precision lr min_lr schedule warmup warmup_ratio decay_steps clip seed")

@@ -217,7 +217,8 @@ var jobTable = pairwise.Table{
 var undrawnKeys = map[string]string{
 	"the row kind sets it":             "data.path train.objective train.grpo.rewards train.grpo.environment_factory train.grpo.episode",
 	"every job's second stage sets it": "train.eval_first",
-	"the row prompts sets it":          "data.template.prompt data.template.completion data.template.chosen data.template.rejected",
+	"it adds to the stop tokens that drawn rows give, which every consumer reads from the data": "data.stop_tokens",
+	"the row prompts sets it": "data.template.prompt data.template.completion data.template.chosen data.template.rejected",
 	"it selects or parses files, whose rows then reach every consumer through the same reader": `data.sources data.format data.sheet
 		data.rows data.template.each
 		data.empty_answers data.include data.max_bytes data.limit data.min_kept data.replay_prompts data.images.column data.images.root

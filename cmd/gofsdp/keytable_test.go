@@ -82,6 +82,7 @@ var keyTrials = map[string]keyTrial{
 	"data.max_sequence_length": changes("256", "data.path=[long.jsonl] data.long_rows=error data.max_sequence_length=0"),
 	"data.tool_text":           changes("keep", "data.path=[calls.jsonl] data.sequence_length=256 data.allow=[all]"),
 	"data.assistant_prefill":   changes("close", "data.path=[prefill.jsonl] data.assistant_prefill=continue"),
+	"data.stop_tokens":         changes("[e]"),
 	"data.whole_rows":          changes("true", withText, "data.whole_rows=false"),
 	"data.share_prefixes":      changes("true", "data.share_prefixes=false data.system=the_the_the"),
 	"data.replay":              changes("0.2", "data.sequence_length=256"),

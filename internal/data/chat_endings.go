@@ -2,6 +2,7 @@ package data
 
 import (
 	"bytes"
+	"fmt"
 	"slices"
 	"strings"
 	"unicode"
@@ -117,6 +118,22 @@ func (b *builder) stopTokens(t *pack.File) []int32 {
 		}
 	}
 	return stop
+}
+
+// addStopTokens adds Settings.StopTokens to those that the rows have shown.
+func (d *Data) addStopTokens(tokens []string) error {
+	for _, token := range tokens {
+		var ids []int32
+		if d.Tokenizer != nil {
+			ids = d.Tokenizer.Encode(nil, token)
+		}
+		if len(ids) != 1 {
+			return fmt.Errorf("data.stop_tokens: %.40q is not one token of the tokenizer; correct it, or add it with train.new_tokens", token)
+		}
+		d.findings = d.found()
+		d.findings.StopTokens = insertSorted(d.StopTokens(), ids[0])
+	}
+	return nil
 }
 
 // cutAfterEnd returns text without the whitespace that follows a final end

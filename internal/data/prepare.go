@@ -139,6 +139,17 @@ type Options struct {
 
 // Open reads, splits and tokenizes the files of s, or finds their tokens in the cache. The caller closes the result.
 func Open(ctx context.Context, s Settings, o Options) (*Data, error) {
+	d, err := openCorpus(ctx, s, o)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.addStopTokens(s.StopTokens); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	return d, nil
+}
+
+func openCorpus(ctx context.Context, s Settings, o Options) (*Data, error) {
 	if err := errors.Join(s.Check()...); err != nil {
 		return nil, err
 	}

@@ -67,6 +67,7 @@ func (s Settings) rowOptions() rowdecode.Options {
 		WholeChats:       s.ChatRendering == wholeChats || s.Loss == lossOnAll,
 		Prefill:          s.prefill(),
 		KeepToolText:     s.ToolText == "keep",
+		StopTokens:       s.StopTokens,
 		Tools:            s.Tools,
 		Environment:      s.Environment,
 	}

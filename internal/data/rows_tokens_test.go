@@ -219,6 +219,18 @@ func TestTokenRowsGiveTheirThinkingMode(t *testing.T) {
 	}
 }
 
+func TestStopTokensEndReplies(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, "")}
+	s := rowSettings(t, "ids.jsonl", tokenRow(o.Tokenizer, "Lot: [fig;]"))
+	s.StopTokens = []string{";"}
+	if d, _ := openLogged(t, s, o); !slices.Equal(d.StopTokens(), o.Tokenizer.Encode(nil, ";")) {
+		t.Errorf("the stop tokens are %v, want that of the semicolon", d.StopTokens())
+	}
+	s.StopTokens = []string{";", "<|done|>"}
+	_, err := Open(t.Context(), s, o)
+	wantError(t, err, `data.stop_tokens: "<|done|>" is not one token`)
+}
+
 func TestTokenRowsThatWouldTrainOtherTokensStop(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, "")}
 	row := tokenRow(o.Tokenizer, "Lot: [fig<|endoftext|>]")

@@ -81,6 +81,8 @@ type Settings struct {
 
 	ToolText string `yaml:"tool_text" default:"convert" enum:"convert,keep" help:"What to do with <tool_call> and <tool_response> blocks in a message's text: convert them to the chat template's format, or keep the text as it is, as other trainers do."`
 
+	StopTokens []string `yaml:"stop_tokens" default:"[]" help:"Further tokens that end a reply, such as an end token from train.new_tokens. The run and its export stop generating at them. No row gets one added."`
+
 	AssistantPrefill string `yaml:"assistant_prefill" default:"error" enum:"error,continue,close" help:"What GRPO does with a prompt whose last message is the assistant's: refuse the row, continue that message, or close it and begin another reply, as verl does. eval and generate follow the run."`
 
 	WholeRows     bool          `yaml:"whole_rows" default:"false" help:"Pack plain text like examples: a row or file that fits a sequence is never cut, and a longer one is split. Otherwise the text is joined and cut at every sequence boundary."`

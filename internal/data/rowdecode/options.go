@@ -7,6 +7,7 @@ type Options struct {
 	Rows, TextKey, System string
 	Instruction           string
 	Template              Template
+	StopTokens            []string
 	ImageColumn           string // data.images.column
 	VideoColumn           string // data.videos.column
 	LossOnAll             bool   // data.loss is all

@@ -133,7 +133,8 @@ func (x *Decoder) withoutStop(ids []int32, template *chat.Template) []int32 {
 	end := len(ids)
 	for i, id := range slices.Backward(ids) {
 		isLastSpecial := end == len(ids) && i > 0 && x.Tokenizer.Special(id) && strings.Contains(string(x.Tokenizer.TokenBytes(id)), "endoftext")
-		if isLastSpecial || x.Tokenizer.IsStop(id) || slices.Contains(x.templateStops, id) {
+		isNamed := slices.Contains(x.Options.StopTokens, string(x.Tokenizer.TokenBytes(id)))
+		if isLastSpecial || isNamed || x.Tokenizer.IsStop(id) || slices.Contains(x.templateStops, id) {
 			end = i
 		} else if len(bytes.TrimSpace(x.Tokenizer.TokenBytes(id))) > 0 {
 			break

@@ -224,6 +224,7 @@ func (s pythonScript) carryTokenizer(r *Recipe) {
 		}
 	}
 	r.carryNewTokens("add_tokens", s.withoutUnusedPad(r, added))
+	s.carryEndToken(r)
 	if rows := s.Model.Resized; rows > 0 && rows < r.model.Config.Vocab {
 		r.differs("resize_token_embeddings", "the model keeps its %d rows, of which the script removes %d unused ones",
 			r.model.Config.Vocab, r.model.Config.Vocab-rows)
@@ -231,6 +232,13 @@ func (s pythonScript) carryTokenizer(r *Recipe) {
 	own, err := chat.Load(tok.Dir())
 	if source := s.Tokenizer.Template; source != "" && r.options.ChatTemplate == "" && (err != nil || own.Source() != source) {
 		r.set("data.chat_template", r.writeFile("template.jinja", source), "the script's template; the export gets it")
+	}
+}
+
+// carryEndToken makes the script's own end token a stop token, as the trainer does for the model that it saves.
+func (s pythonScript) carryEndToken(r *Recipe) {
+	if end := s.Tokenizer.End; end.Text != "" && !r.is(trainerkeys.GRPO) && !r.model.Tokenizer.IsStop(end.ID) {
+		r.set("data.stop_tokens", []string{end.Text}, "the end token of the script's tokenizer")
 	}
 }
 

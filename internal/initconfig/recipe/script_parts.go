@@ -8,6 +8,7 @@ import (
 	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
+	"github.com/gofsdp/gofsdp/model"
 )
 
 // This file carries what a script trains, from the parameters of its model.
@@ -52,12 +53,12 @@ func (s pythonScript) carryLoRA(r *Recipe, parameters []string) {
 	modules, vision := splitVision(l.Modules)
 	var targets, skipped []string
 	for _, module := range modules {
-		targets = append(targets, module[strings.LastIndex(module, ".")+1:])
+		targets = append(targets, targetName(module))
 	}
 	targets = slices.Compact(slices.Sorted(slices.Values(targets)))
 	for _, name := range parameters {
 		module, _ := strings.CutSuffix(name, ".weight")
-		if slices.Contains(targets, module[strings.LastIndex(module, ".")+1:]) && !slices.Contains(modules, module) {
+		if slices.Contains(targets, targetName(module)) && !slices.Contains(modules, module) {
 			skipped = append(skipped, module)
 		}
 	}
@@ -76,6 +77,10 @@ func (s pythonScript) carryLoRA(r *Recipe, parameters []string) {
 		a.dropoutKey = ""
 	}
 	r.carryAdapters(a)
+	if chosen := r.model.Config.Experts.Chosen; slices.ContainsFunc(modules, isRoutedExperts) && !r.model.IsAdapter {
+		r.differs(a.rankKey, "a token's %d experts share the rank, so each has %d, whereas PEFT gives each projection of an expert %d",
+			chosen, max(l.Rank/chosen, 1), l.Rank)
+	}
 	if !r.model.IsAdapter {
 		r.setParts("train.freeze", a.targetsKey, r.cover(skipped, modules))
 	}
@@ -86,6 +91,11 @@ func (s pythonScript) carryLoRA(r *Recipe, parameters []string) {
 		r.differs(a.targetsKey, "the vision encoder's patch projection gets no adapter")
 	}
 }
+
+func isRoutedExperts(module string) bool { return strings.Contains(module, ".experts.") }
+
+// targetName returns the name that a module has in train.lora.targets.
+func targetName(module string) string { return model.ShortModuleName(module, isRoutedExperts(module)) }
 
 var (
 	decoderPrefix = lazyregexp.New(`^(model\.language_model|language_model\.model)\.`)

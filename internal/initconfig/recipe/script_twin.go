@@ -131,6 +131,7 @@ func (s pythonScript) twinWork(r *Recipe, w train.Work) train.Work {
 	dir, o := r.result.TwinDir(), s.Twin.Optimizer
 	d := r.scratchData(w.Data, filepath.Join(dir, script.TrainFile))
 	d.Images, d.ChatTemplate, d.LongRows = data.ImageSettings{}, "", "error"
+	d.StopTokens = nil
 	d.SequenceLength, d.MaxSequenceLength = 96, 0
 
 	t := w.Train
@@ -150,7 +151,7 @@ func (s pythonScript) twinWork(r *Recipe, w train.Work) train.Work {
 			t.LoRA.Alpha *= math.Sqrt(float64(l.Rank))
 		}
 		for _, module := range modules {
-			t.LoRA.Targets = append(t.LoRA.Targets, module[strings.LastIndex(module, ".")+1:])
+			t.LoRA.Targets = append(t.LoRA.Targets, targetName(module))
 		}
 		t.LoRA.Targets = slices.Compact(slices.Sorted(slices.Values(t.LoRA.Targets)))
 	}

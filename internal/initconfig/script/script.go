@@ -145,6 +145,7 @@ type LoRA struct {
 type Tokenizer struct {
 	Template      string
 	Added, Sample map[int32]string // all added tokens, and some of the others
+	End           Stop             // its eos_token, without a place
 	UnslothPad    int32            `json:"unsloth_pad"` // the added token with which Unsloth's loader pads, or 0
 }
 

@@ -63,6 +63,7 @@ var lacking = map[string]string{
 	"data.share_prefixes":                    "false",
 	"data.sheet":                             "",
 	"data.sources":                           "[]",
+	"data.stop_tokens":                       "[]",
 	"data.system":                            "",
 	"data.template.chosen":                   "",
 	"data.template.each":                     "",

@@ -146,8 +146,11 @@ def attach(batch: Any, rows: list[dict[str, Any]], trainer: Any) -> None:
         runs = sum(token == pad and before != pad for before, token in zip([None, *ids], ids, strict=False))
         row["images"], names = [f"{name}.png" for name in names[:runs]], names[runs:]
         if pad in row.get("labels", ()):
-            text = "the labels train the image tokens; set them to -100 there, as the run does if ignored"
-            session.refuse("image_tokens", text, trainer.gofsdp_place)
+            if type(trainer.data_collator).__module__.startswith("trl."):
+                session.differ("", "image tokens are not trained, whereas TRL counts them in its loss")
+            else:
+                text = "the labels train the image tokens; set them to -100 there, as the run does if ignored"
+                session.refuse("image_tokens", text, trainer.gofsdp_place)
             row["labels"] = [-100 if label == pad else label for label in row["labels"]]
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dis
 import functools
+import linecache
 import os
 import re
 import sys
@@ -149,6 +150,17 @@ def library_members() -> Iterator[tuple[str, Any]]:
                 yield from ((f"{name}.{key}.{member}", item) for member, item in vars(value).items())
 
 
+def is_used(path: str) -> bool:
+    """Reports whether a library can know a member of library_members. A method that the script has added is not used."""
+    owner, _, name = path.rpartition(".")
+    module, _, class_name = owner.rpartition(".")
+    cls = None if owner in sys.modules else getattr(sys.modules.get(module), class_name, None)
+    if not isinstance(cls, type) or name.startswith("_") or any(hasattr(base, name) for base in cls.__bases__):
+        return True
+    source = "".join(linecache.getlines(origin.file_of(module)))
+    return not source or bool(re.search(rf"\b{name}\b", source))
+
+
 def check_libraries() -> None:
     """Refuses the script's functions and classes in libraries. check_trainer has seen those in a trainer."""
     refused = {finding.place for finding in session.refusals}
@@ -158,7 +170,7 @@ def check_libraries() -> None:
             function = origin.foreign_function(member) if type(member) in FUNCTION_TYPES else None
             if not function:
                 continue
-            if (place := origin.place_of(function)) not in refused and not HARMLESS_PATCH.search(path):
+            if (place := origin.place_of(function)) not in refused and not HARMLESS_PATCH.search(path) and is_used(path):
                 session.refuse("patches", f"the script replaces {path}", place)
                 refused.add(place)
             break
@@ -274,6 +286,7 @@ def describe_tokenizer(tokenizer: Any, renderer: Any) -> dict[str, Any]:
     return {
         "template": renderer.chat_template if isinstance(renderer.chat_template, str) else "",
         "added": added,
+        "end": {"id": tokenizer.eos_token_id, "text": tokenizer.eos_token},
         "unsloth_pad": next((index for index in added if added[index] in models.unsloth_pad_tokens), 0),
         "sample": {index: text for index, text in tokens.items() if text.isascii() and text.isalpha()},
     }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import math
+import re
 from typing import Any, NamedTuple
 
 from . import models, session
@@ -21,9 +22,30 @@ class Settings(NamedTuple):
     dropout: float
 
 
+def name_of(path: str, layer: Any) -> str:
+    """Returns the name of an adapter's module or parameter. That of one expert is the name of all experts' parameter."""
+    parameter = getattr(layer, "parameter_name", "weight")
+    name = models.own_name(path) + ("" if parameter == "weight" else f".{parameter}")
+    name = re.sub(r"\.experts\.\d+\.(gate|up)_proj$", ".experts.gate_up_proj", name)
+    return re.sub(r"\.experts\.\d+\.", ".experts.", name)
+
+
+def own_fields(config: Any) -> dict[str, Any]:
+    """Returns a LoraConfig's fields, without what PEFT adds when it moves targets to the experts' and routers' parameters."""
+    fields = {field.name: getattr(config, field.name) for field in dataclasses.fields(config)}
+    parameters = fields.get("target_parameters") or ()
+    if parameters and all(name.endswith(("gate_up_proj", "down_proj", "gate.weight")) for name in parameters):
+        del fields["target_parameters"]
+        for name in ("rank_pattern", "alpha_pattern"):
+            fields[name] = {key: value for key, value in (fields[name] or {}).items() if not key.endswith("gate_up_proj")}
+    return fields
+
+
 def settings_of(layer: Any, adapter: str, config: Any) -> Settings:
     """Returns the settings that give a layer's forward pass. The alpha includes the effect of set_scale."""
     rank = layer.lora_A[adapter].weight.shape[0]
+    if hasattr(layer, "parameter_name"):  # A stacks the experts, and gate_up_proj has twice the rank at the same scale
+        rank = layer.r[adapter] if layer.r[adapter] != 2 * config.r else config.r
     alpha = float(layer.scaling[adapter]) * (math.sqrt(rank) if config.use_rslora else rank)
     alpha = config.lora_alpha if math.isclose(alpha, config.lora_alpha) else alpha
     return Settings(rank, alpha, getattr(layer.lora_dropout[adapter], "p", 0.0))
@@ -31,10 +53,9 @@ def settings_of(layer: Any, adapter: str, config: Any) -> Settings:
 
 def check_config(config: Any, is_continued: bool, place: str) -> None:
     default = type(config)()
-    for field in dataclasses.fields(config):
-        value = getattr(config, field.name)
-        if field.name not in CARRIED_FIELDS and value and value != getattr(default, field.name):
-            session.refuse(field.name, "only plain LoRA is supported, and the LoraConfig has this setting", place)
+    for name, value in own_fields(config).items():
+        if name not in CARRIED_FIELDS and value and value != getattr(default, name):
+            session.refuse(name, "only plain LoRA is supported, and the LoraConfig has this setting", place)
     if config.init_lora_weights == "gaussian" and not is_continued:
         session.differ("init_lora_weights", "the matrices A start from PEFT's default distribution")
     elif config.init_lora_weights not in (True, "gaussian"):
@@ -47,7 +68,7 @@ def trained_layers(base: Any, adapter: str, is_continued: bool, place: str) -> d
     for path, layer in base.named_modules():
         if adapter not in getattr(layer, "lora_A", ()):
             continue
-        name, matrices = models.own_name(path), (layer.lora_A[adapter].weight, layer.lora_B[adapter].weight)
+        name, matrices = name_of(path, layer), (layer.lora_A[adapter].weight, layer.lora_B[adapter].weight)
         trains = [matrix.requires_grad for matrix in matrices]
         if not all(matrix.is_meta for matrix in matrices):
             session.refuse("weights", "the script replaces lora_A or lora_B; the run initializes them", place)
@@ -69,7 +90,8 @@ def trained_layers(base: Any, adapter: str, is_continued: bool, place: str) -> d
 def shared_settings(layers: dict[str, Any], adapter: str, config: Any, is_continued: bool, place: str) -> Settings:
     """Returns the settings of all layers. If the run cannot have them, it refuses them and returns the LoraConfig's."""
     configured = Settings(config.r, config.lora_alpha, config.lora_dropout)
-    if not layers or config.rank_pattern or config.alpha_pattern:  # these are refused already
+    fields = own_fields(config)
+    if not layers or fields["rank_pattern"] or fields["alpha_pattern"]:  # these are refused already
         return configured
     found = {name: settings_of(layer, adapter, config) for name, layer in layers.items()}
     if all(getattr(layer, "gofsdp_dropout_disabled", False) for layer in layers.values()):

@@ -83,6 +83,8 @@ def install(model: Any, narrow: Any) -> None:
     import torch
 
     base, sources = inspection.base_of(model), dict(narrow.named_modules())
+    if any(".experts." in name and ".lora_" in name for name, _ in base.named_parameters()):
+        raise Unsupported("the run's adapters on the experts have another rank")
     copies: dict[int, Any] = {}  # by the identity of the original, so that tied weights stay tied
     originals = list(base.parameters())  # this keeps those identities in use
     for path, layer in base.named_modules():
@@ -107,7 +109,7 @@ def install(model: Any, narrow: Any) -> None:
     for layer in base.modules():
         if hasattr(layer, "lora_A"):
             if not hasattr(layer.get_base_layer(), "in_features"):
-                raise Unsupported("it has no adapters on experts or convolutions")
+                raise Unsupported("it has no adapters on routers or convolutions")
             narrow_adapter(layer)
     if left := next((name for name, value in base.named_parameters() if value.is_meta), None):
         raise Unsupported(f"it has no narrow {left}")

@@ -40,9 +40,12 @@ class Reader:
         session.refuse(key, text, self.trainer.gofsdp_place, fatal)
 
     def lists(self, batch: Any) -> dict[str, Any]:
-        for key in sorted(batch.keys() - KNOWN_KEYS):
+        given = {key for key in batch if batch[key] is not None}
+        if "pixel_values_videos" in given:
+            session.stop("videos", "a script's are not imported; give init the rows instead, with --model and --data")
+        for key in sorted(given - KNOWN_KEYS):
             self.refuse("data_collator", f"a batch has the key {key}, which the run does not read")
-        keys = batch.keys() & KNOWN_KEYS - {"pixel_values"}
+        keys = given & KNOWN_KEYS - {"pixel_values"}
         return {key: batch[key].tolist() if hasattr(batch[key], "tolist") else batch[key] for key in keys}
 
     def unpadded(self, mask: list[Any], labels: list[int], adds_end: bool) -> slice:
@@ -65,19 +68,21 @@ class Reader:
         columns, rows = self.lists(batch), []
         if "labels" not in columns:
             session.stop("data_collator", "a batch has no labels, so the trainer has no loss")
-        masks = columns.get("attention_mask")
+        masks, positions = columns.get("attention_mask"), positions_of(columns)
+        if masks and isinstance(masks[0], int):  # the bounds of the rows in one sequence, as Qwen's VL trainer has them
+            masks, positions = None, [[at for a, b in itertools.pairwise(masks) for at in range(b - a)]]
         adds_end = masks is not None and adds_end_tokens(masks, columns["labels"])
         for i, (ids, labels) in enumerate(zip(columns["input_ids"], columns["labels"], strict=True)):
             if len(ids) != len(labels):
                 session.stop("labels", "they have another length than input_ids")
             kept = slice(None) if masks is None else self.unpadded(masks[i], labels, adds_end)
             ids, labels, starts = ids[kept], labels[kept], [0]
-            if "position_ids" in columns and len(columns["position_ids"]) == len(columns["input_ids"]):
-                starts += [at for at, position in enumerate(columns["position_ids"][i][kept]) if at and position == 0]
+            if positions:
+                starts += [at for at, position in enumerate(positions[i][kept]) if at and position == 0]
             rows += [self.example(ids[a:b], labels[a:b]) for a, b in itertools.pairwise([*starts, len(ids)])]
         images.attach(batch, rows, self.trainer)
         trained = [row for row in rows if row["labels"].count(IGNORED) < len(row["labels"])]
-        self.counts["untrained"] += len(rows) - len(trained) if "position_ids" not in columns else 0
+        self.counts["untrained"] += len(rows) - len(trained) if not positions else 0
         self.per_batch = max(self.per_batch, len(rows))
         return trained
 
@@ -132,6 +137,14 @@ class Reader:
             self.longest = max([self.longest, *lengths])
             self.pack = max(self.pack, math.ceil(sum(lengths) / len(group)))
             yield from rows
+
+
+def positions_of(columns: dict[str, Any]) -> Any:
+    """Returns the positions of each sequence of a batch, or None. Of M-RoPE's axes, it takes the first."""
+    positions = columns.get("position_ids")
+    if positions and isinstance(positions[0][0], list):
+        positions = positions[0]
+    return positions if positions and len(positions) == len(columns["input_ids"]) else None
 
 
 def adds_end_tokens(masks: list[Any], labels: list[list[int]]) -> bool:

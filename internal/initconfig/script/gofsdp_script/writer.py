@@ -68,6 +68,7 @@ def is_plain_object(value: Any) -> bool:
     """Reports whether an object's attributes are all of its state."""
     bases = type(value).__mro__[:-1]
     is_own = all(not origin.is_installed(cls.__module__) or cls.__name__ in ("ABC", "Generic") for cls in bases)
+    is_own |= all(cls.__module__.startswith("trl.rewards") for cls in bases)
     return bool(bases) and is_own or type(value) in (SimpleNamespace, argparse.Namespace)
 
 
