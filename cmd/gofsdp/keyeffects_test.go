@@ -232,7 +232,7 @@ func (j *keyJob) plan(changes []string) keyOutcome {
 const keyResults = `[data.rows,data.truncated_rows,figures.steps,figures.baseline_bits_per_byte,exported_step,task.score,task.before,` +
 	`samples,held_out_samples.#.prompt,drift.@keys,drafts.@keys]`
 
-// train observes the names of a run's files, its weights, its curves, its rows and its scores.
+// train observes the names of a run's files, its weights, its stop tokens, its curves, its rows and its scores.
 func (j *keyJob) train(changes []string) keyOutcome {
 	name := fmt.Sprint("run-", j.runs.Add(1))
 	changes = append(slices.Clone(changes), "run.name="+name)
@@ -252,7 +252,7 @@ func (j *keyJob) train(changes []string) keyOutcome {
 			fmt.Fprintln(&seen, gjson.GetBytes(content, keyResults+"|@ugly"))
 		case path == "progress.csv":
 			fmt.Fprintln(&seen, curves(content))
-		case strings.HasSuffix(path, "model.safetensors"), strings.HasPrefix(path, "task_"):
+		case strings.HasSuffix(path, "model.safetensors"), strings.HasSuffix(path, "generation_config.json"), strings.HasPrefix(path, "task_"):
 			fmt.Fprintf(&seen, "%x\n", sha256.Sum256(content))
 		}
 		return err

@@ -1,6 +1,7 @@
 package recipe
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -173,6 +174,8 @@ func (c *command) recognize(own script.Command, args []string) error {
 		c.trainer, c.importer, actions = trainerkeys.MLX, mlx{}, []string{"lora"}
 	case is("verl.trainer.main"):
 		c.trainer, c.importer, c.interpolates = trainerkeys.EasyR1, easyR1{}, true
+	case !isScript && is("axolotl") || is("axolotl.cli.main"):
+		return c.recognizeAxolotl(own, args)
 	case (isScript || own.IsModule || strings.HasSuffix(program, ".ipynb")) && !isOtherTrainer(program, args):
 		if own.Python == "" && own.UV == nil {
 			own.Python = "python3"
@@ -187,6 +190,24 @@ func (c *command) recognize(own script.Command, args []string) error {
 	if actions != nil && !slices.Contains(actions, action) {
 		return fmt.Errorf("%s's command %.40q is not imported; only %s", c.trainer.Name, action, strings.Join(actions, ", "))
 	}
+	return nil
+}
+
+// recognizeAxolotl replaces axolotl train with the command that it starts, a module under accelerate launch.
+func (c *command) recognizeAxolotl(own script.Command, args []string) error {
+	const module = "axolotl.cli.train"
+	isOfLauncher := func(arg string) bool {
+		name, _, _ := strings.Cut(strings.ReplaceAll(arg, "_", "-"), "=")
+		return slices.Contains([]string{"--", "--launcher", "--cloud", "--sweep", "--num-processes", "--main-process-port"}, name)
+	}
+	if len(args) < 2 || args[0] != "train" || slices.ContainsFunc(args, isOfLauncher) {
+		return errors.New("of Axolotl's commands, init imports only one local job; give it: axolotl train CONFIG, with --recipe-gpus N before the --")
+	}
+	if !own.IsModule && !findPythonProgram(&own) {
+		return fmt.Errorf("%s is not installed here, and init runs it to read its config; activate its environment", text.ShellJoin(own.Program))
+	}
+	own.Program, own.IsModule = module, true
+	c.trainer, c.script, c.args, c.launcher = trainerkeys.TRL, &own, args[1:], cmp.Or(c.launcher, "accelerate")
 	return nil
 }
 
@@ -235,7 +256,7 @@ func isConfigFile(word string) bool {
 // isOtherTrainer reports whether a program belongs to a trainer that has no importer.
 func isOtherTrainer(program string, args []string) bool {
 	name := path.Base(program)
-	return strings.Contains(program, "openrlhf") || name == "axolotl" || name == "megatron" || strings.Contains(program, "axolotl.") ||
+	return strings.Contains(program, "openrlhf") || name == "megatron" ||
 		strings.HasPrefix(program, "verl.") || strings.HasPrefix(program, "recipe.") || slices.Contains(args, "--hf-checkpoint")
 }
 

@@ -77,7 +77,8 @@ func (s pythonScript) carryLoRA(r *Recipe, parameters []string) {
 		a.dropoutKey = ""
 	}
 	r.carryAdapters(a)
-	if chosen := r.model.Config.Experts.Chosen; slices.ContainsFunc(modules, isRoutedExperts) && !r.model.IsAdapter {
+	if slices.ContainsFunc(modules, isRoutedExperts) && !r.model.IsAdapter {
+		chosen := r.model.Config.Experts.Chosen
 		r.differs(a.rankKey, "a token's %d experts share the rank, so each has %d, whereas PEFT gives each projection of an expert %d",
 			chosen, max(l.Rank/chosen, 1), l.Rank)
 	}

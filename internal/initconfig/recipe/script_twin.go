@@ -126,7 +126,7 @@ func (s pythonScript) compareTwin(ctx context.Context, r *Recipe, w train.Work) 
 	return c.steps, nil
 }
 
-// twinWork returns w for the twin's model and rows: in f32, without randomness, and with a first moment that is the gradient.
+// twinWork returns w for the twin's model and rows: in f32, without randomness, and with a first moment that is the clipped gradient.
 func (s pythonScript) twinWork(r *Recipe, w train.Work) train.Work {
 	dir, o := r.result.TwinDir(), s.Twin.Optimizer
 	d := r.scratchData(w.Data, filepath.Join(dir, script.TrainFile))
@@ -137,7 +137,7 @@ func (s pythonScript) twinWork(r *Recipe, w train.Work) train.Work {
 	t := w.Train
 	t.Steps, t.Batch, t.MaxExamplesPerStep, t.ExamplesPerStep, t.MicroBatch = len(s.Twin.Losses), s.Twin.Rows, s.Twin.Rows, 0, 0
 	t.LR, t.MinLR, t.Schedule, t.Warmup, t.WarmupRatio, t.DecaySteps = o.LR, 0, "constant", 0, 0, 0
-	t.Optimizer, t.Clip, t.Precision = fsdp.Optimizer{Beta1: o.Betas[0], Beta2: o.Betas[1], Eps: o.Eps}, 0, "f32"
+	t.Optimizer, t.Clip, t.Precision = fsdp.Optimizer{Beta1: o.Betas[0], Beta2: o.Betas[1], Eps: o.Eps}, o.Clip, "f32"
 	t.EvalFirst, t.EvalEvery, t.Patience, t.ExportBest, t.Drift, t.Baseline = false, 0, 0, false, false, "none"
 	t.Sample.HeldOut, t.Task.HeldOut, t.Task.Path = 0, false, nil
 	t.Vision, t.NewTokens, t.Weights = train.Vision{}, nil, "load"
@@ -224,7 +224,8 @@ func (c *twinComparison) Step(report record.StepReport) error {
 	if err != nil || !(theirSquares > 0) || math.IsInf(theirSquares, 0) {
 		return errors.New("the trainer's gradient on it is zero or not finite")
 	}
-	a := agreement{factor: product / ourSquares, gradient: math.Sqrt(max(1-product*product/(ourSquares*theirSquares), 0))}
+	cosine := product / math.Sqrt(ourSquares*theirSquares)
+	a := agreement{factor: cosine * math.Sqrt(theirSquares) / report.Norm, gradient: math.Sqrt(max(1-cosine*cosine, 0))}
 	a.loss = min(math.Abs(loss/report.Loss-1), math.Abs(loss/(a.factor*report.Loss)-1))
 	c.steps = append(c.steps, a)
 	return nil

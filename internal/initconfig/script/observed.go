@@ -36,8 +36,8 @@ type Twin struct {
 	Losses    []string // of each step; text, because JSON has no NaN
 	Rows      int
 	Optimizer struct {
-		LR, Eps float64
-		Betas   [2]float64
+		LR, Eps, Clip float64
+		Betas         [2]float64
 	}
 }
 

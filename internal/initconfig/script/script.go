@@ -268,6 +268,7 @@ func (c Command) process(ctx context.Context, start string) *exec.Cmd {
 	cmd.Env = append(cmd.Env, "GOFSDP_COMMAND_VARIABLES="+strings.Join(slices.Collect(maps.Keys(c.Env)), " "))
 	// The launcher's variables would make libraries look for DeepSpeed or a GPU.
 	cmd.Env = append(cmd.Env, "ACCELERATE_USE_CPU=true", "ACCELERATE_USE_DEEPSPEED=false", "ACCELERATE_USE_FSDP=false")
+	cmd.Env = append(cmd.Env, "AXOLOTL_DO_NOT_TRACK=1") // it would report a run that never happens
 	if n := c.Processes; n > 0 {
 		cmd.Env = append(cmd.Env, "RANK=0", "LOCAL_RANK=0", "MASTER_ADDR=127.0.0.1", "MASTER_PORT=0",
 			fmt.Sprint("WORLD_SIZE=", n), fmt.Sprint("LOCAL_WORLD_SIZE=", n))

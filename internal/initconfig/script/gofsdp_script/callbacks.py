@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import sys
 from collections.abc import Callable, Iterator
+from types import FunctionType
 from typing import Any, NoReturn
 
 from . import devices, inspection, models, origin, session, state
@@ -51,7 +52,7 @@ def own_functions(callback: Any) -> list[Any]:
     """Returns the methods of a callback that are not from the training libraries, without its constructor."""
     classes = (cls for cls in type(callback).__mro__ if not origin.is_known(cls.__module__))
     members = (member for owner in (callback, *classes) for name, member in vars(owner).items() if name != "__init__")
-    return [member for member in members if hasattr(member, "__code__")]
+    return [member for member in members if isinstance(member, FunctionType)]
 
 
 def reached_names(function: Any, seen: set[Any]) -> set[str]:

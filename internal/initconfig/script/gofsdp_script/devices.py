@@ -1,4 +1,4 @@
-"""Shows the script and Unsloth a GPU and other libraries a CPU, so that the job is the one that a GPU would run."""
+"""Shows the script, Unsloth and Axolotl a GPU and other libraries a CPU, so that the job is that of a GPU."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def visible_gpus() -> int:
 
 def answer(owner: Any, name: str, to_script: Callable[[], Any], to_libraries: Callable[[], Any] | None = None) -> None:
     def replacement(original: Any, *args: Any, **kwargs: Any) -> Any:
-        if origin.called_by_script() or origin.called_by_unsloth():
+        if origin.called_by_script() or origin.called_by_unsloth() or origin.called_by_axolotl():
             return to_script()
         return to_libraries() if to_libraries else original(*args, **kwargs)
 
@@ -54,6 +54,7 @@ def patch_torch(torch: Any) -> None:
         "get_device_properties": properties,
         "mem_get_info": (GPU_BYTES, GPU_BYTES),
         "memory_summary": "",
+        "can_device_access_peer": True,
     }
     counters = "current_device memory_allocated memory_reserved max_memory_allocated max_memory_reserved"
     actions = "init set_device synchronize ipc_collect reset_peak_memory_stats set_per_process_memory_fraction"

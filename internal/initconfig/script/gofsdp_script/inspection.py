@@ -109,6 +109,7 @@ def borrowed_methods(trainer: Any) -> list[dict[str, str]]:
     own, findings = {name for name, _ in replaced_methods(trainer)}, []
     for name, function in replaced_methods(trainer, origin.is_known):
         if name not in own and name in ("compute_loss", "training_step", "_prepare_inputs", "get_batch_loss_metrics"):
+            own.add(name)
             findings.append({"key": name, "text": f"{function.__module__} replaces this method of the trainer"})
     return findings
 

@@ -75,6 +75,10 @@ def is_unsloth(module: str) -> bool:
     return os.path.abspath(file_of(module)).startswith(generated + os.sep)
 
 
+def called_by_axolotl() -> bool:
+    return module_of(next(callers())).startswith("axolotl.")
+
+
 def called_by_unsloth() -> bool:
     return is_unsloth(module_of(next(callers())))
 
@@ -95,7 +99,7 @@ def current_place() -> str:
 def foreign_function(value: Any, is_library: Callable[[str], bool] = is_installed) -> Any:
     """Returns the function from outside the libraries that a callable runs, or None."""
     for _ in range(16):  # wrappers
-        if hasattr(value, "__globals__") and not is_library(value.__globals__.get("__name__", "")):
+        if isinstance(getattr(value, "__globals__", None), dict) and not is_library(value.__globals__.get("__name__", "")):
             return None if value.__code__.co_filename.startswith("<unsloth") else value  # it compiles methods from text
         wrapped = (getattr(value, name, None) for name in ("__func__", "__wrapped__", "func", "fget"))
         value = next((inner for inner in wrapped if inner is not None), None)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import functools
 import itertools
 import json
 import math
@@ -11,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from . import images, inspection, loop, models, prompts, session
+from .patching import replaced
 
 IGNORED = -100
 REPEATED_ITEMS = 64  # that are collated twice, and must give the same rows
@@ -70,7 +72,10 @@ class Reader:
             session.stop("data_collator", "a batch has no labels, so the trainer has no loss")
         masks, positions = columns.get("attention_mask"), positions_of(columns)
         if masks and isinstance(masks[0], int):  # the bounds of the rows in one sequence, as Qwen's VL trainer has them
-            masks, positions = None, [[at for a, b in itertools.pairwise(masks) for at in range(b - a)]]
+            positions = [[at for a, b in itertools.pairwise(masks) for at in range(b - a)]]
+            masks = None
+        elif masks and positions and not isinstance(masks[0][0], list):  # Axolotl numbers the rows of a pack
+            masks = [[min(value, 1) for value in mask] for mask in masks]
         adds_end = masks is not None and adds_end_tokens(masks, columns["labels"])
         for i, (ids, labels) in enumerate(zip(columns["input_ids"], columns["labels"], strict=True)):
             if len(ids) != len(labels):
@@ -161,12 +166,23 @@ def is_stream(dataset: Any) -> bool:
 
 def batch_size(loader: Any) -> int:
     """Returns the items of a batch, or of the first one if a sampler varies that."""
-    return int(loader.batch_size or len(next(iter(loader.batch_sampler))))
+    return int(loader.batch_size or len(sampled_batches(loader)[0]))
+
+
+@functools.cache
+def sampled_batches(loader: Any) -> list[Any]:
+    """Returns one epoch of a batch sampler, with its last batch. An entry of a batch is an index, or a pack's indices."""
+    with replaced(loader.batch_sampler, drop_last=False):
+        return list(loader.batch_sampler)
 
 
 def groups_of(loader: Any, limit: int | None) -> Iterator[list[Any]]:
-    """Yields the items of a loader's dataset in their order, a batch at a time. limit bounds those of a stream."""
+    """Yields the items of a loader's dataset in their order or a batch sampler's, a batch at a time. limit bounds a stream."""
     dataset, size = loader.dataset, batch_size(loader)
+    if loader.batch_size is None:
+        for batch in sampled_batches(loader):
+            yield [[dataset[int(i)] for i in entry] if isinstance(entry, list) else dataset[int(entry)] for entry in batch]
+        return
     items = itertools.islice(dataset, limit) if is_stream(dataset) else (dataset[i] for i in range(len(dataset)))
     while group := list(itertools.islice(items, size)):
         yield group

@@ -11,6 +11,7 @@ import traceback
 from importlib import metadata
 
 from . import (  # noqa: F401 (they patch)
+    axolotl,
     children,
     devices,
     guards,

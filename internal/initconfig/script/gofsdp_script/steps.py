@@ -38,7 +38,7 @@ class Recorder:
 def has_own(trainer: Any, part: str) -> bool:
     """Reports whether the arguments may not describe the trainer's "optimizer" or its "scheduler"."""
     given = ("optimizer", "optimizer_cls_and_kwargs") if part == "optimizer" else ("lr_scheduler",)
-    methods = {name for name, _ in inspection.replaced_methods(trainer)}
+    methods = {name for name, _ in inspection.replaced_methods(trainer, origin.is_known)}
     creators = {f"create_{part}", "create_optimizer_and_scheduler"}
     return any(getattr(trainer, name, None) is not None for name in given) or not methods.isdisjoint(creators)
 

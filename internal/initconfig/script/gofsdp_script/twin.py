@@ -20,7 +20,8 @@ from .patching import replaced
 DIRECTORY = session.DIRECTORY / "twin"
 STEPS = 2  # the second reaches LoRA's A, and separates DPO's losses
 # AdamW's settings. With a small epsilon, rounding would decide the update of a weight whose gradient is near 0.
-OPTIMIZER: dict[str, Any] = {"lr": 1e-3, "betas": (0.0, 0.9), "eps": 1e-4, "weight_decay": 0.0}
+OPTIMIZER: dict[str, Any] = {"lr": 1e-3, "betas": (0.0, 0.9), "eps": 1e-6, "weight_decay": 0.0}
+CLIP = 0.01  # below any gradient's norm, so that a trainer that scales the gradient makes the same update
 EDGE = 16  # tokens that are kept at each edge of a row's trained part
 CPU_SECONDS = 15
 
@@ -119,6 +120,7 @@ def train_twin(trainer: Any, train: Any, batch: Any) -> list[float]:
         save(f"gradient-{len(losses)}.tensors", gradients)
         if len(losses) == STEPS:
             raise loop.Finished
+        torch.nn.utils.clip_grad_norm_(tensors.values(), CLIP)
         optimizer.step()
         optimizer.zero_grad()
         losses.append(0.0)
@@ -184,4 +186,4 @@ def run(trainer: Any, train: Any, keys: Any, size: int) -> dict[str, Any]:
         return {"failure": f"it takes more than {CPU_SECONDS} CPU-seconds"}
     except Exception as error:
         return {"failure": f"the trainer fails on it: {session.summary(error)}"}
-    return {"losses": list(map(str, losses)), "rows": len(sample), "optimizer": OPTIMIZER}
+    return {"losses": list(map(str, losses)), "rows": len(sample), "optimizer": OPTIMIZER | {"clip": CLIP}}
