@@ -99,7 +99,7 @@ func (c *initCommand) writeStarter(a *app) error {
 		return exit.User(errors.New("init needs both --model and --data to choose settings; without flags, it writes all defaults"))
 	}
 	cfg, err := initconfig.New(a.ctx, initconfig.Options{
-		File: c.File, Model: c.Model, Data: c.Data, Format: c.Format, ChatTemplate: c.ChatTemplate,
+		Args: a.args, File: c.File, Model: c.Model, Data: c.Data, Format: c.Format, ChatTemplate: c.ChatTemplate,
 		LoRA: c.LoRA, Replay: c.Replay, Rewards: c.Reward, Set: c.Set, Columns: c.columns(),
 		Tools: c.Tool, Environment: c.Environment, Episode: c.Episode, TrainVision: c.TrainVision,
 		Recipe: initconfig.RecipeOptions{Command: c.Command, GPUs: c.RecipeGPUs, Ignore: c.Ignore, Force: c.Force, Output: a.err},

@@ -19,7 +19,7 @@ type reportFormat struct {
 }
 
 type reportCommand struct {
-	Location string `arg:"" name:"run" help:"Run directory or s3:// URI."`
+	Location string `arg:"" name:"run" help:"Run directory or s3:// URI, or a file from eval --replies."`
 	reportFormat
 	Out       string `placeholder:"FILE" help:"Write the page here instead of RUN/report.html, and leave the run directory unchanged."`
 	Full      bool   `help:"Print the whole report, and not only what fits 50 lines. Markdown and JSON are always whole."`
@@ -36,6 +36,9 @@ func (c *reportCommand) Run(a *app) error {
 	}
 	if c.Replies > 0 || c.Regressed {
 		return c.printReplies(a, r)
+	}
+	if c.MLflow && r.IsRepliesFile() {
+		return exit.User(errors.New("--mlflow uploads a run; name its directory"))
 	}
 	page, pageErr := r.WritePage(a.ctx, c.Out)
 	var doc report.Document = r
@@ -60,7 +63,7 @@ func (c *reportCommand) Run(a *app) error {
 	if c.Format == "text" {
 		a.printf("\nwrote %s\n", report.EscapeControls(page))
 	}
-	if c.Out == "" {
+	if c.Out == "" && !r.IsRepliesFile() {
 		c.writeServingFiles(a)
 	}
 	return nil
@@ -97,9 +100,9 @@ func (c *reportCommand) writeServingFiles(a *app) {
 }
 
 type diffCommand struct {
-	Runs []string `arg:"" name:"run" help:"Two or more run directories or s3:// URIs. Of two, the first is the baseline, and all inputs and results are compared."`
+	Runs []string `arg:"" name:"run" help:"Two or more run directories, s3:// URIs or files from eval --replies. Of two, the first is the baseline, and all inputs and results are compared."`
 	reportFormat
-	Out string `placeholder:"FILE" help:"Also write an HTML page with the scores, the settings that differ and the overlaid curves."`
+	Out string `placeholder:"FILE" help:"Also write an HTML page with the same comparison, the overlaid curves and more of the changed rows."`
 }
 
 // Run succeeds whether or not the runs differ.
@@ -107,19 +110,15 @@ func (c *diffCommand) Run(a *app) error {
 	if len(c.Runs) < 2 {
 		return exit.User(errors.New("diff needs at least two runs; gofsdp report describes one"))
 	}
-	reports, errs := make([]*report.Report, len(c.Runs)), make([]error, len(c.Runs))
-	for i, location := range c.Runs {
-		reports[i], errs[i] = report.Open(a.ctx, location)
-	}
-	if err := errors.Join(errs...); err != nil {
+	reports, err := report.OpenAll(a.ctx, c.Runs)
+	if err != nil {
 		return exit.User(err)
 	}
-	all := report.CompareAll(reports)
-	var doc report.Document = all
-	if len(reports) == 2 {
-		doc = compareTwo(reports[0], reports[1])
-	}
-	if err := report.Print(a.out, doc, c.Format); err != nil || c.Out == "" {
+	all := report.Compare(reports, report.Defaults{
+		Config:     config.Bind(new(config.Config)).Marshal(),
+		MicroBatch: func(batch, seqLen int) int { return train.Settings{Batch: batch}.Micro(seqLen) },
+	})
+	if err := report.Print(a.out, all.Document(), c.Format); err != nil || c.Out == "" {
 		return err
 	}
 	if err := all.WritePage(a.ctx, c.Out); err != nil {
@@ -129,14 +128,6 @@ func (c *diffCommand) Run(a *app) error {
 		a.printf("\nwrote %s\n", report.EscapeControls(c.Out))
 	}
 	return nil
-}
-
-func compareTwo(first, second *report.Report) *report.Diff {
-	defaults := report.Defaults{
-		Config:     config.Bind(new(config.Config)).Marshal(),
-		MicroBatch: func(batch, seqLen int) int { return train.Settings{Batch: batch}.Micro(seqLen) },
-	}
-	return report.Compare(first, second, defaults)
 }
 
 type runsCommand struct {

@@ -68,7 +68,12 @@ func (j Job) prepareLoss(ctx context.Context, in trained.Input) (w Work, _ error
 // add includes the evaluation of other files.
 func (l *Loss) add(other Loss) {
 	nats := l.Loss*float64(l.Targets) + other.Loss*float64(other.Targets)
+	margin := math.Hypot(l.Margin*float64(l.Targets), other.Margin*float64(other.Targets))
+	if other.Margin == 0 || l.Targets > 0 && l.Margin == 0 {
+		margin = 0
+	}
 	l.Targets, l.bytes = l.Targets+other.Targets, l.bytes+other.bytes
+	l.Margin = margin / float64(l.Targets)
 	l.Loss, l.BitsPerByte = nats/float64(l.Targets), nats/math.Ln2/float64(l.bytes)
 
 	r, o := &l.Rewards, other.Rewards

@@ -195,7 +195,7 @@ func (m Model) PrepareLoss(
 		}
 		return err
 	}, func(ctx context.Context, loaded *loadedModel) (err error) {
-		*ev, err = train.Evaluate(ctx, loaded.Engine, set.HeldOut, 0)
+		*ev, err = train.EvaluateWithMargin(ctx, loaded.Engine, set.HeldOut)
 		*textBytes = set.HeldOut.TargetBytes()
 		return err
 	})

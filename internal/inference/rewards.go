@@ -116,7 +116,8 @@ func (r rewardReport) print(names []string, tokens int, log func(string, ...any)
 		log("left out %d of %s, because the environment failed in reset or get_reward", r.Failed, text.Count(r.Episodes, "episode"))
 	}
 	if t := r.Task; t != nil {
-		log("task accuracy: %.1f%% (%d of %d); the best constant reply has %.1f%%", 100*t.Score.Accuracy, t.Score.Correct, t.Examples, 100*t.MajorityBaseline)
+		log("task accuracy: %.1f%% (%d of %d; 95%% CI %.1f to %.1f); the best constant reply has %.1f%%",
+			100*t.Score.Accuracy, t.Score.Correct, t.Examples, 100*t.Score.Interval[0], 100*t.Score.Interval[1], 100*t.MajorityBaseline)
 	}
 	percent := func(metric string) string { return fmt.Sprintf("%.1f%%", 100*r.Metrics[metric]) }
 	limits := fmt.Sprintf("limits: %s of the episodes were cut off at %s", percent("completions/clipped_ratio"), text.Count(tokens, "token"))

@@ -37,7 +37,8 @@ type Config struct {
 
 // Options are the flags of gofsdp init.
 type Options struct {
-	File         string // that the configuration is written to
+	Args         []string // of the command, after "gofsdp", for a comment
+	File         string   // that the configuration is written to
 	Model        string
 	Data         []string // command-line arguments
 	Format       string

@@ -26,7 +26,7 @@ func formatYAML(dr *draft) []byte {
 			written[key] = true
 		}
 	}
-	out := []byte(header)
+	out := []byte(header + commandComment(dr.options.Args))
 	if dr.imported != nil {
 		out = append(out, dr.imported.Header()...)
 	}

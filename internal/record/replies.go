@@ -27,6 +27,20 @@ type ScoredReply struct {
 
 	Question string `json:"question,omitempty"` // the user's text in Prompt, unless that is all of it
 	Grade
+	Summary *RepliesSummary `json:"summary,omitempty"` // only in the first line
+}
+
+// RepliesSummary is the headline score of a file of replies, which its lines alone would not give.
+type RepliesSummary struct {
+	Metric        string        `json:"metric"`
+	Value         float64       `json:"value"`
+	Interval      *[2]float64   `json:"interval,omitempty"`
+	Baseline      float64       `json:"baseline"`
+	BaselineReply BaselineReply `json:"baseline_reply,omitempty"`
+	ScorerVersion int           `json:"scorer_version,omitempty"`
+	// Examples and Correct tell whether the file still has all its lines.
+	Examples int `json:"examples"`
+	Correct  int `json:"correct_examples"`
 }
 
 // Grade says how good one reply is, and what is wrong with it.
@@ -51,15 +65,15 @@ func WriteReplies(w io.Writer, replies []ScoredReply) error {
 	return nil
 }
 
-// ParseReplies reverses WriteReplies.
-func ParseReplies(content []byte) (replies []ScoredReply, _ error) {
+// ParseLines reverses WriteReplies, for ScoredReply or a type that has more of a line.
+func ParseLines[T any](content []byte) (lines []T, _ error) {
 	for in := json.NewDecoder(bytes.NewReader(content)); ; {
-		var r ScoredReply
-		if err := in.Decode(&r); errors.Is(err, io.EOF) {
-			return replies, nil
+		var line T
+		if err := in.Decode(&line); errors.Is(err, io.EOF) {
+			return lines, nil
 		} else if err != nil {
-			return nil, fmt.Errorf("line %d is malformed", len(replies)+1)
+			return nil, fmt.Errorf("line %d is malformed", len(lines)+1)
 		}
-		replies = append(replies, r)
+		lines = append(lines, line)
 	}
 }

@@ -11,6 +11,7 @@ type Task struct {
 	Metric      string `json:"metric"`      // "exact_match" or "multiple_choice"
 	Fingerprint string `json:"fingerprint"` // of the tokenized examples
 	Examples    int    `json:"examples"`
+	Rows        int    `json:"rows,omitempty"` // the examples before a limit has sampled them; 0 in older records
 	// MajorityBaseline is the accuracy of always giving the most frequent answer.
 	MajorityBaseline float64     `json:"majority_baseline"`
 	Before           *TaskScore  `json:"before,omitempty"` // of the initial weights
@@ -62,6 +63,8 @@ type TaskScore struct {
 	Wrong    []WrongAnswer `json:"wrong"`    // a few, with the most probable reply first
 	// Advice names the settings that explain most wrong answers, such as a token limit.
 	Advice []string `json:"advice,omitempty"`
+	// Intervals are those of the other scores, by name, at 95%. Only the final weights have them.
+	Intervals map[string][2]float64 `json:"intervals,omitempty"`
 	TaskDetails
 }
 

@@ -24,7 +24,9 @@ func (b brief) print(p *printer) {
 	for _, c := range infrastructure.Claims {
 		byStatus[c.Status] = append(byStatus[c.Status], c.Title)
 	}
-	footer.heading("Infrastructure")
+	if !b.IsRepliesFile() {
+		footer.heading("Infrastructure")
+	}
 	footer.item("Shown", strings.Join(byStatus[shown], ", "))
 	footer.item("Not shown", strings.Join(byStatus[notShown], ", "))
 	footer.item("Untested", strings.Join(byStatus[notTested], ", "))

@@ -9,9 +9,20 @@ import (
 	"github.com/gofsdp/gofsdp/internal/report/plot"
 )
 
-// maxChartPoints bounds the page's size. Longer series are drawn as the means of buckets,
-// with a band from minimum to maximum so that spikes stay visible.
-const maxChartPoints = 400
+// A curve has up to maxCurvePoints, or its share of maxChartPoints, but at least minCurvePoints. That bounds the page's size.
+// Longer series are drawn as the means of buckets, with a band from minimum to maximum so that spikes stay visible.
+const minCurvePoints, maxCurvePoints, maxChartPoints = 400, 1500, 4000
+
+// scale says how a chart's y-axis fits the values.
+type scale int
+
+const (
+	tightScale scale = iota
+	zeroScale        // it starts at 0
+	lossScale        // it is logarithmic if the values span a factor of logRatio, as a loss does that falls steeply at first
+)
+
+const logRatio = 12
 
 type chart = plot.Chart
 
@@ -19,33 +30,56 @@ type chart = plot.Chart
 type curve struct {
 	Label, Class string
 	points       series
+	isOutlier    bool // it does not widen the y-axis beside other curves, and is cut at its edge
 }
 
-func (r *run) newChart(title string, fromZero bool, curves ...curve) chart {
+// yAxis fits the axis to the curves.
+func yAxis(curves []curve, s scale) plot.Axis {
+	if usual := slices.DeleteFunc(slices.Clone(curves), func(c curve) bool { return c.isOutlier }); len(usual) > 0 {
+		curves = usual
+	}
+	low, lowestPositive := math.Inf(1), math.Inf(1)
+	high := math.Inf(-1)
+	for _, curve := range curves {
+		for _, p := range curve.points {
+			low, high = min(low, p.value), max(high, p.value)
+			if p.value > 0 {
+				lowestPositive = min(lowestPositive, p.value)
+			}
+		}
+	}
+	margin := max(0.06*(high-low), 0.01*math.Abs(high), 1e-9)
+	switch {
+	case s == lossScale && low >= 0 && high > logRatio*lowestPositive:
+		factor := math.Pow(high/lowestPositive, 0.04)
+		return plot.Axis{Start: high * factor, End: lowestPositive / factor, Log: true}
+	case low == 0 && high == 0:
+		return plot.Axis{Start: 1}
+	case low >= 0 && (s == zeroScale || low < margin):
+		return plot.Axis{Start: 1.05*high + margin}
+	}
+	return plot.Axis{Start: high + margin, End: low - margin}
+}
+
+func (r *run) newChart(title string, s scale, curves ...curve) chart {
 	c := chart{Title: title, XLabel: "step"}
 	curves = slices.DeleteFunc(curves, func(c curve) bool { return len(c.points) == 0 })
 	if len(curves) == 0 {
 		return c
 	}
-	x := plot.Axis{Start: math.Inf(1), End: 1}
-	low := math.Inf(1)
-	high := math.Inf(-1)
+	x, y := plot.Axis{Start: math.Inf(1), End: 1}, yAxis(curves, s)
 	for _, curve := range curves {
-		for _, p := range curve.points {
-			x.Start, x.End = min(x.Start, float64(max(p.step-1, 0))), max(x.End, float64(p.step))
-			low, high = min(low, p.value), max(high, p.value)
-		}
+		x.Start, x.End = min(x.Start, float64(max(curve.points[0].step-1, 0))), max(x.End, float64(curve.points.last().step))
 	}
-	margin := max(0.06*(high-low), 0.01*math.Abs(high), 1e-9)
-	y := plot.Axis{Start: high + margin, End: low - margin}
-	if low == 0 && high == 0 {
-		y = plot.Axis{Start: 1}
-	} else if low >= 0 && (fromZero || low < margin) {
-		y = plot.Axis{Start: 1.05*high + margin}
+	if y.Log {
+		c.Title += " (log scale)"
+	}
+	if step := float64(r.ExportedStep); r.exportedBest() && x.Start <= step && step <= x.End {
+		c.Exported = &plot.Tick{At: x.Position(step), Label: fmt.Sprint("exported step ", r.ExportedStep)}
 	}
 	c.X, c.Y = x.Ticks(1), y.Ticks(0)
 	for _, curve := range curves {
-		c.Curves = append(c.Curves, curve.draw(x, y))
+		c.Curves = append(c.Curves, curve.draw(x, y, min(max(maxChartPoints/len(curves), minCurvePoints), maxCurvePoints)))
 	}
 	for i, a := range r.Attempts {
 		if at := x.Position(float64(a.ResumedStep)); i > 0 && at >= 0 && at <= 100 {
@@ -55,9 +89,11 @@ func (r *run) newChart(title string, fromZero bool, curves ...curve) chart {
 	return c
 }
 
-func (c curve) draw(x, y plot.Axis) plot.Curve {
+func (c curve) draw(x, y plot.Axis, limit int) plot.Curve {
 	var means, lows, highs []string
-	for bucket := range slices.Chunk(c.points, (len(c.points)+maxChartPoints-1)/maxChartPoints) {
+	drawn := plot.Curve{Label: c.Label, Class: c.Class}
+	isCut := false
+	for bucket := range slices.Chunk(c.points, (len(c.points)+limit-1)/limit) {
 		sum := 0.0
 		low := math.Inf(1)
 		high := math.Inf(-1)
@@ -66,14 +102,22 @@ func (c curve) draw(x, y plot.Axis) plot.Curve {
 			low = min(low, p.value)
 			high = max(high, p.value)
 		}
-		at := func(v float64) string {
-			return fmt.Sprintf("%g,%g", x.Position(float64(bucket[0].step+bucket.last().step)/2), y.Position(v))
+		first, last, mean := bucket[0].step, bucket.last().step, sum/float64(len(bucket))
+		p := plot.Point{At: x.Position(float64(first+last) / 2), X: fmt.Sprint("step ", first), Y: fmt.Sprintf("%.4g", mean)}
+		if first < last {
+			p.X, p.Y = fmt.Sprintf("steps %d to %d", first, last), fmt.Sprintf("mean %.4g, from %.4g to %.4g", mean, low, high)
 		}
-		means = append(means, at(sum/float64(len(bucket))))
+		drawn.Points = append(drawn.Points, p)
+		isCut = isCut || y.Position(high) < 0
+		at := func(v float64) string { return fmt.Sprintf("%g,%g", p.At, min(max(y.Position(v), 0), 100)) }
+		means = append(means, at(mean))
 		lows = append(lows, at(low))
 		highs = append(highs, at(high))
 	}
-	drawn := plot.Curve{Label: c.Label, Class: c.Class, Line: "M" + strings.Join(means, " ")}
+	drawn.Line = "M" + strings.Join(means, " ")
+	if isCut {
+		drawn.Label += " (diverged; cut at the top)"
+	}
 	if len(means) < len(c.points) {
 		slices.Reverse(lows)
 		drawn.Band = "M" + strings.Join(append(highs, lows...), " ") + "Z"
@@ -84,22 +128,23 @@ func (c curve) draw(x, y plot.Axis) plot.Curve {
 }
 
 func (r *run) learningCharts() []chart {
-	loss := r.newChart("Loss", false,
-		curve{Label: "training", Class: "blue", points: r.loss},
-		curve{Label: "held-out subset", Class: "purple", points: r.subsetEval},
-		curve{Label: "held-out", Class: "orange", points: r.fullEval})
-	first := append([]chart{loss}, r.rewardCharts()...)
+	subset, full := curve{Label: "held-out subset", Class: "purple", points: r.subsetEval}, curve{Label: "held-out", Class: "orange", points: r.fullEval}
+	first := []chart{r.newChart("Loss", lossScale, curve{Label: "training", Class: "blue", points: r.loss}, subset, full)}
+	if len(r.heldOutLoss()) > 2 { // beside the training loss, a late rise would look flat
+		first = slices.Insert(first, 0, r.newChart("Held-out loss", lossScale, subset, full))
+	}
+	first = append(first, r.rewardCharts()...)
 	if r.isGRPO() { // its loss does not fall as the model learns
 		first = r.grpoCharts()
 	}
 	return slices.Concat(first, []chart{
-		r.newChart("Learning rate", true, curve{Label: "lr", Class: "blue", points: r.lr}),
-		r.newChart("Gradient norm", true, curve{Label: "before clipping", Class: "blue", points: r.gradNorm}),
+		r.newChart("Learning rate", zeroScale, curve{Label: "lr", Class: "blue", points: r.lr}),
+		r.newChart("Gradient norm", zeroScale, curve{Label: "before clipping", Class: "blue", points: r.gradNorm}),
 	})
 }
 
 func (r *run) throughputChart() chart {
-	speed := r.newChart("Throughput", true, curve{Label: "tokens/s", Class: "blue", points: r.throughput})
+	speed := r.newChart("Throughput", zeroScale, curve{Label: "tokens/s", Class: "blue", points: r.throughput})
 	ranks := r.trainingAttempt().Ranks
 	scale := r.mfuScale()
 	for _, a := range r.Attempts {

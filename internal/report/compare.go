@@ -1,55 +1,45 @@
 package report
 
 import (
-	"bytes"
 	"cmp"
-	"context"
 	"fmt"
-	"html/template"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
-	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
-	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
-	"github.com/gofsdp/gofsdp/internal/record"
-	"github.com/gofsdp/gofsdp/internal/storage/store"
+	"github.com/gofsdp/gofsdp/internal/eval/verdict"
 )
 
-// minPairedRows is the number of rows that runs must share for a paired comparison.
-const minPairedRows = 5
-
-// Comparison ranks any number of runs by their headline scores.
+// Comparison ranks any number of runs by their headline scores, and says how they differ.
 type Comparison struct {
 	Runs []ComparedRun `json:"runs"`           // in the given order
-	Best string        `json:"best,omitempty"` // empty if the scores are not comparable
+	Best string        `json:"best,omitempty"` // with the highest score; empty if the scores are not comparable
+	// Clear says that Best is clearly better than every other ranked run. Summary says so in a sentence.
+	Clear   bool   `json:"clear"`
+	Summary string `json:"summary"`
 	// PairedRows is the number of task rows that all runs have scored, or 0 if that is too few to pair.
-	PairedRows int      `json:"paired_rows"`
-	Warnings   []string `json:"warnings"`
+	PairedRows int           `json:"paired_rows"`
+	Rows       *RowChanges   `json:"changed_rows,omitempty"`
+	Inputs     []InputValues `json:"inputs"` // those that differ
+	Warnings   []string      `json:"warnings"`
 
 	reports []*Report
-	limits  []string // the first Warnings, which are about the ranking
+	pair    *Diff // nil unless there are two runs
 }
 
 // ComparedRun has the settings that differ among the runs.
 type ComparedRun struct {
 	Entry
+	Rank    int     `json:"rank,omitempty"`                // from 1; 0 for a run that is not ranked
 	Paired  *Paired `json:"paired,omitempty"`              // nil for the best run
 	Failure string  `json:"most_common_failure,omitempty"` // see record.Grade
 }
 
-// Paired compares a run's rows with the same rows of the best run.
-type Paired struct {
-	Difference float64    `json:"difference"` // the mean of the rows' own scores, minus that of the best run
-	Interval   [2]float64 `json:"interval"`   // 95%
-	Better     int        `json:"better"`     // rows
-	Worse      int        `json:"worse"`
-}
-
-// CompareAll compares two or more runs.
-func CompareAll(reports []*Report) *Comparison {
+// Compare compares two or more runs. Of two, the first is the baseline.
+func Compare(reports []*Report, defaults Defaults) *Comparison {
 	var list Listing
 	for _, r := range reports {
 		e := r.run.listEntry()
@@ -57,7 +47,7 @@ func CompareAll(reports []*Report) *Comparison {
 		list = append(list, e)
 	}
 	list.dropCommonSettings()
-	c := &Comparison{Warnings: []string{}, reports: reports}
+	c := &Comparison{Inputs: []InputValues{}, Warnings: []string{}, reports: reports}
 	for i, e := range list {
 		c.Runs = append(c.Runs, ComparedRun{Entry: e})
 		if f := reports[i].Failures; f != nil && len(f.Kinds) > 0 && f.Kinds[0].After > 0 {
@@ -65,8 +55,14 @@ func CompareAll(reports []*Report) *Comparison {
 		}
 	}
 	c.rank()
-	c.limits = slices.Clone(c.Warnings)
+	var unknown []InputValues
+	if c.hasInputs() {
+		c.Inputs, unknown = compareInputs(reports, defaults)
+	}
 	warnings := list.warnings()
+	if len(reports) == 2 {
+		c.pair, warnings = newDiff(c, unknown)
+	}
 	if c.PairedRows > 0 { // those rows can be compared
 		warnings = slices.DeleteFunc(warnings, func(w string) bool { return strings.HasPrefix(w, tasksDiffer) })
 	}
@@ -74,68 +70,176 @@ func CompareAll(reports []*Report) *Comparison {
 	return c
 }
 
-// rank finds the best run that has a score, and pairs the others with it.
-func (c *Comparison) rank() {
-	var scored []int
+// Document returns what to print. The JSON of two runs has the comparison within a Diff.
+func (c *Comparison) Document() Document {
+	if c.pair == nil {
+		return c
+	}
+	c.pair.Warnings = c.Warnings
+	return c.pair
+}
+
+// hasInputs is false if a file of replies is among the runs.
+func (c *Comparison) hasInputs() bool {
+	return !slices.ContainsFunc(c.reports, (*Report).IsRepliesFile)
+}
+
+// order returns the indices of the runs, with the best first.
+func (c *Comparison) order() (indices []int) {
+	for i := range c.Runs {
+		indices = append(indices, i)
+	}
+	rank := func(i int) int { return cmp.Or(c.Runs[i].Rank, math.MaxInt) }
+	slices.SortStableFunc(indices, func(a, b int) int { return cmp.Compare(rank(a), rank(b)) })
+	return indices
+}
+
+// rankable returns the runs whose scores can be believed and have the most common metric, or else why none can be compared.
+func (c *Comparison) rankable() (scored []int, obstacle string) {
+	var metrics []string
+	byMetric := map[string][]int{}
 	for i, r := range c.Runs {
 		if r.Score != nil && r.Warning == "" { // damaged weights and leaked scores never win
-			scored = append(scored, i)
+			metrics = append(metrics, r.Score.Metric)
+			byMetric[r.Score.Metric] = append(byMetric[r.Score.Metric], i)
 		}
 	}
-	if len(scored) < 2 {
+	if len(metrics) < 2 {
+		return nil, "fewer than two have a score that can be ranked"
+	}
+	common := slices.MaxFunc(metrics, func(a, b string) int { return len(byMetric[a]) - len(byMetric[b]) })
+	if scored = byMetric[common]; len(scored) < 2 {
+		return nil, fmt.Sprintf("they have different scores: %s and %s", metrics[0], metrics[1])
+	}
+	for _, i := range scored {
+		if c.reports[i].run.scorerVersion() != c.reports[scored[0]].run.scorerVersion() {
+			return nil, "the scorer was corrected between them. To compare them, score each again with gofsdp eval --task --replies"
+		}
+	}
+	if others := len(metrics) - len(scored); others > 0 {
+		c.Warnings = append(c.Warnings, fmt.Sprintf("The ranking is by %s, and leaves out %s with another score.", common, text.Count(others, "run")))
+	}
+	return scored, ""
+}
+
+// rank orders the runs that have a score, and pairs them with the best.
+func (c *Comparison) rank() {
+	const taskKey, noBest = "train.task.path", "No run is named the best, because %s."
+	scored, obstacle := c.rankable()
+	if scored == nil {
+		c.Summary = fmt.Sprintf(noBest, obstacle)
 		return
 	}
-	first, best, sameRows := c.Runs[scored[0]], scored[0], true
+	first := c.reports[scored[0]].run
+	sameRows, sameFile := true, cmp.Or(first.config[taskKey], "[]") != "[]"
 	var tasks [][]TaskRow
-	const taskKey = "train.task.path"
-	taskFile := c.reports[scored[0]].run.config[taskKey]
-	sameFile := cmp.Or(taskFile, "[]") != "[]"
 	for _, i := range scored {
-		r := c.Runs[i]
-		if r.Score.Metric != first.Score.Metric {
-			c.Warnings = append(c.Warnings, fmt.Sprintf("The runs have different scores: %s and %s.", first.Score.Metric, r.Score.Metric))
-			return
-		}
-		if c.reports[i].run.scorerVersion() != c.reports[scored[0]].run.scorerVersion() {
-			c.Warnings = append(c.Warnings, "The scorer was corrected between these runs, so none is named the best. "+
-				"To compare them, score each again with gofsdp eval --task.")
-			return
-		}
-		sameRows = sameRows && r.scoreFingerprint() == first.scoreFingerprint()
-		if r.Score.Beats(c.Runs[best].Score) {
-			best = i
-		}
 		run := c.reports[i].run
 		tasks = append(tasks, run.taskRows)
-		sameFile = sameFile && run.config[taskKey] == taskFile && run.Data.TaskRows == c.reports[scored[0]].run.Data.TaskRows
+		sameRows = sameRows && c.Runs[i].scoreFingerprint() == c.Runs[scored[0]].scoreFingerprint()
+		sameFile = sameFile && run.config[taskKey] == first.config[taskKey] && run.Data.TaskRows == first.Data.TaskRows
 	}
-	shared := sharedScores(tasks, sameFile)
-	if n := len(shared[0]); n >= minPairedRows {
-		c.PairedRows = n
-		k := slices.Index(scored, best)
-		if !sameRows { // the headlines cover different rows
-			for other := range shared {
-				if total(shared[other]) > total(shared[k]) {
-					k = other
-				}
-			}
-			c.Warnings = append(c.Warnings, fmt.Sprintf("The runs' prompts or rows differ. The ranking uses the %s that all have scored, "+
-				"and each score all of its run's rows.", text.Count(n, "row")))
-		}
-		best = scored[k]
-		for other, i := range scored {
-			if other != k {
-				c.Runs[i].Paired = pair(first.Score.Metric, shared[k], shared[other])
-			}
+	rows := map[int]pairedRows{}
+	if shared := pairRows(tasks, sameFile); len(shared[0]) >= minPairedRows {
+		c.PairedRows = len(shared[0])
+		for k, i := range scored {
+			rows[i] = shared[k]
 		}
 	} else if !sameRows {
-		c.Warnings = append(c.Warnings, "The runs have scored other rows, so none is named the best. "+
-			"To compare them, give all runs one file as train.task.path.")
+		c.Summary = fmt.Sprintf(noBest, "they have scored different rows. To compare them, give all runs one file as "+taskKey)
 		return
 	}
-	c.Best = c.Runs[best].Name
-	if s := c.Runs[best].Score; s.Baseline != nil && s.Value <= *s.Baseline {
+	coversAll := !slices.ContainsFunc(tasks, func(task []TaskRow) bool { return len(task) > c.PairedRows })
+	if !sameRows && !coversAll {
+		c.Warnings = append(c.Warnings, fmt.Sprintf("The runs have scored different rows, so they are ranked on the %s that they share. "+
+			"Each score in the table covers all rows of its run.", text.Count(c.PairedRows, "row")))
+	}
+	from, to := scored[0], scored[1]
+	slices.SortStableFunc(scored, func(a, b int) int {
+		if !sameRows && !coversAll {
+			return cmp.Compare(rows[b].total(), rows[a].total())
+		} else if c.Runs[a].Score.Metric == score.Loss {
+			a, b = b, a
+		}
+		return cmp.Compare(c.Runs[b].Score.Value, c.Runs[a].Score.Value)
+	})
+	best := &c.Runs[scored[0]]
+	for place, i := range scored {
+		c.Runs[i].Rank = place + 1
+		if place > 0 && c.PairedRows > 0 {
+			c.Runs[i].Paired = pair(best.Score.Metric, rows[scored[0]], rows[i])
+		}
+	}
+	if len(scored) > 2 {
+		from, to = scored[1], scored[0]
+	}
+	if c.PairedRows > 0 {
+		c.Rows = newRowChanges(c.Runs[from].Name, c.Runs[to].Name, rows[from], rows[to])
+	}
+	c.Best = best.Name
+	c.summarize(scored)
+	if s := best.Score; s.Baseline != nil && s.Value <= *s.Baseline {
 		c.Warnings = append(c.Warnings, "Even the best run does not beat the baseline.")
+	}
+}
+
+// The standings of a run against the best one.
+const tie, unclear, worse = "tie", "no clear difference", "worse"
+
+// standing compares a run with the best one: by their paired rows, or else by the intervals of their scores.
+func (c *Comparison) standing(best, run int) string {
+	a, b := c.Runs[best].Score, c.Runs[run].Score
+	var isWorse bool
+	switch p := c.Runs[run].Paired; {
+	case p != nil && p.Difference == 0 || p == nil && a.Value == b.Value:
+		return tie
+	case p != nil:
+		isWorse = p.Interval[1] < 0
+	case a.Metric == score.Loss: // it has no interval
+		isWorse = a.Value < b.Value*(1-verdict.MinLossDrop)
+	default:
+		isWorse = c.reports[run].run.scoreInterval()[1] < c.reports[best].run.scoreInterval()[0]
+	}
+	if isWorse {
+		return worse
+	}
+	return unclear
+}
+
+// scoreInterval returns the 95% interval of a headline score other than a loss. It is unbounded if there is none.
+func (r *run) scoreInterval() [2]float64 {
+	h := r.headline()
+	if _, interval, _, ok := r.heldOutAccuracy(); ok && h.Metric == score.RewardAccuracy {
+		return interval
+	} else if after := cmp.Or(r.GRPO.Exported, r.GRPO.After); after != nil && h.Metric == score.MeanReward {
+		total := verdict.TotalReward(after)
+		return [2]float64{total.Mean - total.Margin(), total.Mean + total.Margin()}
+	}
+	return *cmp.Or(h.Interval, &[2]float64{math.Inf(-1), math.Inf(1)})
+}
+
+// summarize sets Clear and Summary. ranked has the best run first.
+func (c *Comparison) summarize(ranked []int) {
+	names := map[string][]string{}
+	for _, i := range ranked[1:] {
+		standing := c.standing(ranked[0], i)
+		names[standing] = append(names[standing], c.Runs[i].Name)
+	}
+	list := func(names []string) string {
+		if len(names) > 3 {
+			return text.Count(len(names), "other run")
+		}
+		return strings.Join(names, ", ")
+	}
+	switch {
+	case names[tie] != nil:
+		c.Summary = fmt.Sprintf("A tie: %s has the same score as %s.", c.Best, list(names[tie]))
+	case names[unclear] != nil:
+		c.Summary = fmt.Sprintf("%s has the best score, but is not clearly better than %s.", c.Best, list(names[unclear]))
+	case c.Runs[ranked[0]].Score.Metric == score.Loss:
+		c.Clear, c.Summary = true, fmt.Sprintf("%s has the lowest held-out loss, by over %.0f%%.", c.Best, 100*verdict.MinLossDrop)
+	default:
+		c.Clear, c.Summary = true, fmt.Sprintf("The best is %s, which is clearly better than %s.", c.Best, list(names[worse]))
 	}
 }
 
@@ -152,98 +256,20 @@ func (e Entry) scoreFingerprint() string {
 	return cmp.Or(e.TaskFingerprint, e.RewardFingerprint, e.DataFingerprint)
 }
 
-// sharedScores returns each task's scores of the rows that all have, in one order. A row that a task repeats counts once.
-// sameFile says that all tasks are from one file, whose rows they may have formatted differently.
-func sharedScores(tasks [][]TaskRow, sameFile bool) [][]float64 {
-	key := func(r TaskRow) [2]string { return [2]string{cmp.Or(r.Question, r.Prompt), r.Expected} }
-	if isAmbiguous(tasks[0], key) { // as if only their images differ
-		key = func(r TaskRow) [2]string { return [2]string{r.Where + cmp.Or(r.Question, r.Prompt), r.Expected} }
-	}
-	shared := scoresByKey(tasks, key)
-	if len(shared[0]) < minPairedRows && (sameFile || placesAgree(tasks)) { // as if the instruction or the format of the answers differs
-		return scoresByKey(tasks, func(r TaskRow) [2]string { return [2]string{r.Where} })
-	}
-	return shared
-}
-
-// placesAgree reports whether a file and line has the same expected answer in all tasks.
-func placesAgree(tasks [][]TaskRow) bool {
-	expected := map[string]string{}
-	for _, row := range slices.Concat(tasks...) {
-		if other, ok := expected[row.Where]; ok && other != row.Expected {
-			return false
-		}
-		expected[row.Where] = row.Expected
-	}
-	return true
-}
-
-// scoresByKey is sharedScores for rows that key identifies.
-func scoresByKey(tasks [][]TaskRow, key func(TaskRow) [2]string) [][]float64 {
-	byRow := map[[2]string][]float64{}
-	for i, rows := range tasks {
-		for _, row := range rows {
-			if k := key(row); len(byRow[k]) == i {
-				byRow[k] = append(byRow[k], row.Score)
-			}
-		}
-	}
-	shared := make([][]float64, len(tasks))
-	for _, row := range tasks[0] {
-		if scores := byRow[key(row)]; len(scores) == len(tasks) {
-			for i, s := range scores {
-				shared[i] = append(shared[i], s)
-			}
-		}
-		delete(byRow, key(row))
-	}
-	return shared
-}
-
-// isAmbiguous reports whether rows with one key have different replies, so that the key misses a part of their input.
-func isAmbiguous(rows []TaskRow, key func(TaskRow) [2]string) bool {
-	seen := map[[2]string]TaskRow{}
-	for _, row := range rows {
-		if other, ok := seen[key(row)]; ok && (other.Reply != row.Reply || other.Prompt != row.Prompt) {
-			return true
-		}
-		seen[key(row)] = row
-	}
-	return false
-}
-
-func total(values []float64) (sum float64) {
-	for _, v := range values {
-		sum += v
-	}
-	return sum
-}
-
-func pair(metric string, best, own []float64) *Paired {
-	p, differences := &Paired{}, make([]float64, len(own))
-	wasRight, isRight := make([]bool, len(own)), make([]bool, len(own))
-	for i := range own {
-		differences[i], wasRight[i], isRight[i] = own[i]-best[i], best[i] == 1, own[i] == 1
-		if own[i] > best[i] {
-			p.Better++
-		} else if own[i] < best[i] {
-			p.Worse++
-		}
-	}
-	p.Difference, p.Interval = stats.MeanInterval(differences)
-	if metric == score.Accuracy { // it keeps a width when few rows differ
-		p.Interval = score.PairedChange(wasRight, isRight).Interval
-	}
-	return p
-}
-
-// againstBest describes the paired difference of run r.
+// againstBest describes the standing of run r, or returns "".
 func (c *Comparison) againstBest(r ComparedRun) string {
-	p := r.Paired
-	if r.Name == c.Best {
+	switch {
+	case r.Rank == 0:
+		return ""
+	case r.Rank == 1 && c.Clear:
 		return "best"
-	} else if p == nil {
-		return "-"
+	case r.Rank == 1:
+		return "first, not clearly"
+	}
+	order := c.order()
+	standing, p := c.standing(order[0], order[r.Rank-1]), r.Paired
+	if p == nil {
+		return standing
 	}
 	signed := func(x float64) string {
 		if r.Score.Metric == score.Accuracy {
@@ -253,136 +279,12 @@ func (c *Comparison) againstBest(r ComparedRun) string {
 		}
 		return score.Format(r.Score.Metric, x)
 	}
-	difference, verdict := signed(p.Difference), "no clear difference"
+	difference := signed(p.Difference)
 	if r.Score.Metric == score.Accuracy {
 		difference += " points"
 	}
-	if p.Difference == 0 {
-		verdict = "tie"
-	} else if p.Interval[1] < 0 {
-		verdict = "worse"
-	} else if p.Interval[0] > 0 {
-		verdict = "better by row"
+	if p.Interval[0] > 0 { // the headline is of the whole corpus
+		standing = "better by row"
 	}
-	return fmt.Sprintf("%s (%s to %s), %s", difference, signed(p.Interval[0]), signed(p.Interval[1]), verdict)
-}
-
-func (c *Comparison) scoreTable() score.Table {
-	t := score.Table{Title: "Scores", Header: []string{"Run", "Score (95% CI)", "Baseline", "Against the best", "Most common failure"}}
-	if c.PairedRows > 0 {
-		t.Title += ", with the mean difference per row over " + text.Count(c.PairedRows, "paired row")
-	}
-	for _, r := range c.Runs {
-		name := r.Name
-		if r.State != record.Succeeded {
-			name += " (" + r.outcome() + ")"
-		}
-		t.Rows = append(t.Rows, []string{name, scoreCell(r.Score), baselineCell(r.Score), c.againstBest(r), cmp.Or(r.Failure, "-")})
-	}
-	return t
-}
-
-// settingTable has a row for each key, since runs often differ in more keys than there are runs.
-func (c *Comparison) settingTable() score.Table {
-	t, keys := score.Table{Title: "Settings that differ", Header: []string{"Setting"}}, map[string]string{}
-	for _, r := range c.Runs {
-		t.Header = append(t.Header, r.Name)
-		maps.Copy(keys, r.Settings)
-	}
-	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		row := []string{key}
-		for _, r := range c.Runs {
-			row = append(row, truncate(r.setting(key), 40))
-		}
-		t.Rows = append(t.Rows, row)
-	}
-	return t
-}
-
-func (c *Comparison) printScores(p *printer) {
-	t := c.scoreTable()
-	p.heading(t.Title)
-	p.table(t.Header, t.Rows)
-}
-
-func (c *Comparison) print(p *printer) {
-	c.printScores(p)
-	if t := c.settingTable(); t.Rows == nil {
-		p.heading("No setting differs")
-	} else {
-		p.heading(t.Title)
-		p.table(p.labels(t.Header), t.Rows)
-	}
-	if len(c.Warnings) > 0 {
-		p.heading("Limits of this comparison")
-	}
-	for _, warning := range c.Warnings {
-		p.item("Warning", warning)
-	}
-	for _, r := range c.Runs {
-		for _, problem := range r.Problems {
-			p.item("Damaged", r.Name+"/"+problem.File+": "+problem.Error)
-		}
-	}
-}
-
-// curveColors are classes of the page's style. Beyond their number, lines repeat them with dashes.
-var curveColors = []string{"blue", "orange", "purple", "green", "red", "teal", "gray"}
-
-// charts overlays the runs' curves. It leaves out those that no run has.
-func (c *Comparison) charts() (charts []chart) {
-	for _, kind := range []struct {
-		title  string
-		points func(*run) series
-	}{
-		{"Held-out loss", func(r *run) series {
-			if len(r.subsetEval) > len(r.fullEval) {
-				return r.subsetEval
-			}
-			return r.fullEval
-		}},
-		{"Held-out reward", func(r *run) series { return r.grpo["eval_reward"] }},
-		{"Training reward", func(r *run) series { return r.grpo["reward"] }},
-		{"Training loss", func(r *run) series {
-			if r.isGRPO() { // it does not fall as the model learns
-				return nil
-			}
-			return r.loss
-		}},
-		{"Learning rate", func(r *run) series { return r.lr }},
-	} {
-		var curves []curve
-		for i, r := range c.reports {
-			class := curveColors[i%len(curveColors)]
-			if i/len(curveColors)%2 == 1 {
-				class += " dashed"
-			}
-			curves = append(curves, curve{Label: r.location, Class: class, points: kind.points(r.run)})
-		}
-		if overlaid := new(run).newChart(kind.title, false, curves...); len(overlaid.Curves) > 0 {
-			charts = append(charts, overlaid)
-		}
-	}
-	return charts
-}
-
-// WritePage writes the comparison as an HTML page.
-func (c *Comparison) WritePage(ctx context.Context, location string) error {
-	t, err := parseTemplates()
-	if err != nil {
-		return err
-	}
-	var page bytes.Buffer
-	err = t.ExecuteTemplate(&page, "comparison", struct {
-		*Comparison
-		Style            template.CSS
-		Scores, Settings score.Table
-		Charts           []chart
-	}{c, template.CSS(pageStyle), c.scoreTable(), c.settingTable(), c.charts()})
-	if err != nil {
-		return err
-	} else if store.IsURI(location) {
-		return store.WriteFile(ctx, location, page.Bytes())
-	}
-	return atomicfile.WriteOutput(location, pageKind, atomicfile.Content(page.Bytes()))
+	return fmt.Sprintf("%s (%s to %s), %s", difference, signed(p.Interval[0]), signed(p.Interval[1]), standing)
 }

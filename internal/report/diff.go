@@ -14,7 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 )
 
-// Diff is what changed between two runs.
+// Diff is the Comparison of two runs, with their results side by side.
 type Diff struct {
 	A        Entry          `json:"a"`
 	B        Entry          `json:"b"`
@@ -47,13 +47,35 @@ type Defaults struct {
 	MicroBatch func(batch, seqLen int) int // for a rank's batch, when train.micro_batch is 0
 }
 
-// Compare returns the changes from a to b.
-func Compare(a, b *Report, defaults Defaults) *Diff {
-	d := &Diff{A: a.Entry, B: b.Entry, Inputs: []InputChange{}, Unknown: []InputChange{}, Results: []ResultChange{}, Warnings: []string{}}
+// InputValues has an input's value in each compared run.
+type InputValues struct {
+	Group  string                 `json:"group"`
+	Name   string                 `json:"name"`
+	Values []record.Value[string] `json:"values"`
+}
+
+func inputChanges(inputs []InputValues) []InputChange {
+	changes := []InputChange{}
+	for _, in := range inputs {
+		changes = append(changes, InputChange{in.Group, in.Name, in.Values[0], in.Values[1]})
+	}
+	return changes
+}
+
+// newDiff completes the comparison of two runs. unknown are the inputs that could not be compared.
+func newDiff(c *Comparison, unknown []InputValues) (d *Diff, warnings []string) {
+	a, b := c.reports[0], c.reports[1]
+	d = &Diff{A: a.Entry, B: b.Entry, Inputs: inputChanges(c.Inputs), Unknown: inputChanges(unknown), Results: []ResultChange{}, Scores: c}
 	d.A.Name, d.B.Name = a.location, b.location // base names are often equal
-	d.Scores = CompareAll([]*Report{a, b})
-	d.compareInputs(a.run, b.run, defaults)
-	incomparable := d.checkWorkloads(a.run, b.run)
+	for _, r := range c.Runs {
+		if r.Warning != "" {
+			warnings = append(warnings, r.Name+": "+r.Warning)
+		}
+	}
+	if !c.hasInputs() {
+		return d, warnings
+	}
+	limits, incomparable := d.checkWorkloads(a.run, b.run)
 	for _, result := range slices.Concat(a.Results, b.Results) {
 		if slices.ContainsFunc(d.Results, func(c ResultChange) bool { return c.Name == result.Name }) {
 			continue
@@ -75,7 +97,7 @@ func Compare(a, b *Report, defaults Defaults) *Diff {
 		}
 		d.Results = append(d.Results, c)
 	}
-	return d
+	return d, append(warnings, limits...)
 }
 
 func (r *Report) result(name string) *Result {
@@ -87,23 +109,39 @@ func (r *Report) result(name string) *Result {
 	return nil
 }
 
-func (d *Diff) compareInputs(a, b *run, defaults Defaults) {
+// compareInputs returns the inputs that have several values, and the others that are unknown or redacted in a run.
+func compareInputs(reports []*Report, defaults Defaults) (changed, unknown []InputValues) {
 	keys, _ := parseConfig(defaults.Config) // without them, a missing key is unknown
-	inputsA, inputsB := a.inputs(), b.inputs()
-	union := maps.Clone(inputsA)
-	maps.Copy(union, inputsB)
+	var sets []inputSet
+	union := inputSet{}
+	for i, r := range reports {
+		sets = append(sets, r.run.inputs())
+		maps.Copy(union, sets[i])
+	}
+	changed = []InputValues{}
 	for _, key := range union.keys() {
-		c := InputChange{key.group, key.name, a.lookup(inputsA, key, keys), b.lookup(inputsB, key, keys)}
-		if key.name == "train.micro_batch" && c.A != c.B {
-			c.A, c.B = a.resolveMicroBatch(c.A, defaults), b.resolveMicroBatch(c.B, defaults)
+		in := InputValues{Group: key.group, Name: key.name}
+		for i, r := range reports {
+			in.Values = append(in.Values, r.run.lookup(sets[i], key, keys))
 		}
-		switch {
-		case c.A.Reason() != "" || c.B.Reason() != "" || c.A == c.B && (a.lacksText(key.name, c.A) || b.lacksText(key.name, c.B)):
-			d.Unknown = append(d.Unknown, c)
-		case c.A != c.B:
-			d.Inputs = append(d.Inputs, c)
+		known, isUnknown := map[string]bool{}, false
+		differs := slices.ContainsFunc(in.Values, func(v record.Value[string]) bool { return v != in.Values[0] })
+		for i, r := range reports {
+			if key.name == "train.micro_batch" && differs {
+				in.Values[i] = r.run.resolveMicroBatch(in.Values[i], defaults)
+			}
+			if value, ok := in.Values[i].Get(); ok {
+				known[value] = true
+			}
+			isUnknown = isUnknown || in.Values[i].Reason() != "" || r.run.lacksText(key.name, in.Values[i])
+		}
+		if len(known) > 1 {
+			changed = append(changed, in)
+		} else if isUnknown {
+			unknown = append(unknown, in)
 		}
 	}
+	return changed, unknown
 }
 
 // resolveMicroBatch replaces a train.micro_batch of 0 with the size that the run used.
@@ -143,15 +181,10 @@ func named(changes []InputChange, names ...string) (found []string) {
 	return found
 }
 
-// checkWorkloads adds warnings and returns the names of the results that they affect.
-func (d *Diff) checkWorkloads(a, b *run) (incomparable []string) {
+// checkWorkloads returns warnings, and the names of the results that they affect.
+func (d *Diff) checkWorkloads(a, b *run) (warnings, incomparable []string) {
 	warn := func(message string, results ...string) {
-		d.Warnings, incomparable = append(d.Warnings, message), append(incomparable, results...)
-	}
-	for _, r := range d.Scores.Runs {
-		if r.Warning != "" {
-			warn(r.Name + ": " + r.Warning)
-		}
+		warnings, incomparable = append(warnings, message), append(incomparable, results...)
 	}
 	warnSpeed := func(reason string) { warn("Speed is not comparable: "+reason+".", "tokens/s", "MFU", "examples/s") }
 	workload := []string{"family", "parameters", "data.sequence_length", "train.batch", "train.precision"}
@@ -177,55 +210,27 @@ func (d *Diff) checkWorkloads(a, b *run) (incomparable []string) {
 		warn(lossesDiffer, "training loss", "held-out loss")
 	}
 	if named(d.Inputs, "task fingerprint") != nil {
-		if d.Scores.PairedRows == 0 {
-			warn(tasksDiffer)
-		}
-		d.Warnings = append(d.Warnings, d.Scores.limits...)
+		warn(tasksDiffer)
 		for _, result := range a.taskResults() {
 			incomparable = append(incomparable, result.Name)
 		}
 	}
-	return incomparable
+	return warnings, incomparable
 }
 
-func (d *Diff) print(p *printer) {
-	p.table([]string{"", "Run", "Outcome", "Steps", "Note"}, [][]string{
-		{"A", d.A.Name, d.A.outcome(), fmt.Sprint(d.A.Steps), d.A.Note},
-		{"B", d.B.Name, d.B.outcome(), fmt.Sprint(d.B.Steps), d.B.Note},
-	})
-	if d.A.Score != nil || d.B.Score != nil {
-		d.Scores.printScores(p)
-	}
-	var rows [][]string
-	for _, c := range d.Inputs {
-		a, b := abbreviate(orZero(c.A)), abbreviate(orZero(c.B))
-		if a == b {
-			a, b = orZero(c.A), orZero(c.B)
-		}
-		rows = append(rows, []string{c.Group, c.Name, a + " → " + b}) // one long value must not pad all rows
-	}
-	p.table([]string{"Group", "Changed input", "A → B"}, rows)
-	if rows == nil {
-		p.heading("No recorded input changed")
-	}
-	rows = nil
+func (d *Diff) print(p *printer) { d.Scores.print(p) }
+
+func (d *Diff) resultTable() table {
+	t := table{Title: "Results", Header: []string{"Result", d.A.Name, d.B.Name, "Change"}}
 	for _, c := range d.Results {
-		rows = append(rows, []string{c.Name, resultCell(c.A), resultCell(c.B), c.change()})
+		t.Rows = append(t.Rows, plain(c.Name, resultCell(c.A), resultCell(c.B), c.change()))
 	}
-	p.table([]string{"Result", "A", "B", "Change"}, rows)
-	if len(d.Warnings)+len(d.A.Problems)+len(d.B.Problems) > 0 {
-		p.heading("Limits of this comparison")
-	}
-	for _, warning := range d.Warnings {
-		p.item("Warning", warning)
-	}
-	for _, e := range []Entry{d.A, d.B} {
-		for _, problem := range e.Problems {
-			p.item("Damaged", e.Name+"/"+problem.File+": "+problem.Error)
-		}
-	}
+	return t
+}
+
+func (d *Diff) printUnknown(p *printer) {
 	if len(d.Unknown) > 0 {
-		p.heading("Not compared, because unknown or redacted in A or B")
+		p.heading("Not compared, because unknown or redacted in a run")
 	}
 	unknown := map[string][]string{}
 	for _, c := range d.Unknown {

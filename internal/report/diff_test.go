@@ -11,7 +11,11 @@ import (
 )
 
 func compare(a, b *Report) *Diff {
-	return Compare(a, b, Defaults{
+	return compareAll(a, b).Document().(*Diff)
+}
+
+func compareAll(reports ...*Report) *Comparison {
+	return Compare(reports, Defaults{
 		Config:     config.Bind(new(config.Config)).Marshal(),
 		MicroBatch: func(batch, seqLen int) int { return train.Settings{Batch: batch}.Micro(seqLen) },
 	})

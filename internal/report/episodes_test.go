@@ -44,7 +44,7 @@ func TestReportShowsEpisodes(t *testing.T) {
 		wantText(t, shown, "Step 3, boxes.jsonl:7", "Highest reward: 1, 31 tokens", "Lowest reward: 0", "I should look.", `look {"box":88}`, "<script>", "A shoe.",
 			"3 messages", "max_tool_calling_iterations", "calls per episode", "1.75", "failed calls", "0.0125")
 	}
-	if strings.Contains(out.String(), "\x1b") || bytes.Contains(page, []byte("<script")) {
+	if strings.Contains(out.String(), "\x1b") || bytes.Count(page, []byte("<script")) != 1 {
 		t.Error("the result is not escaped")
 	}
 	if len(r.Problems) > 0 || !bytes.Contains(page, []byte("Step 1, ")) || bytes.Contains(page, []byte("Step 2, ")) {

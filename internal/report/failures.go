@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,11 +16,11 @@ import (
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
-// The page lists the worst rows, and further ones that regressed. The files have all.
+// The page lists the worst rows, and further ones of each kind of failure and among those that regressed. The files have all.
 const (
-	pageRows          = 200
-	pageRegressedRows = 100
-	pageReplyExcerpt  = 1200
+	pageRows         = 400
+	pageRowsOfKind   = 50
+	pageReplyExcerpt = 1200
 )
 
 // TaskRow is a task's example with its replies. Before is nil if that reply was not kept.
@@ -42,11 +43,17 @@ func (r *run) readTaskRows(read store.ReadFunc) {
 	}
 	for i, reply := range after {
 		row := TaskRow{ScoredReply: reply}
+		row.Summary = nil
 		if before != nil && before[i].Expected == reply.Expected {
 			row.Before = &before[i]
+			row.Before.Summary = nil
 		}
 		r.taskRows = append(r.taskRows, row)
 	}
+	r.sortTaskRows()
+}
+
+func (r *run) sortTaskRows() {
 	// A confident wrong answer often reveals a wrong label.
 	confidence := func(r TaskRow) float32 {
 		if r.CutOff {
@@ -65,7 +72,7 @@ func (r *run) readReplies(read store.ReadFunc, file string) (replies []record.Sc
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err == nil {
-		replies, err = record.ParseReplies(content)
+		replies, err = record.ParseLines[record.ScoredReply](content)
 	}
 	if err == nil && len(replies) != r.Task.Examples {
 		err = fmt.Errorf("it has %s for %s", text.Count(len(replies), "line"), text.Count(r.Task.Examples, "example"))
@@ -141,24 +148,44 @@ func (f *Failures) table(limit int) *score.Table {
 
 // rowView is a TaskRow for a reader, with shortened texts.
 type rowView struct {
-	Where, Prompt, Failure string
-	Score, BeforeScore     string // the latter is empty without that reply
-	Expected, Got          score.Marked
-	Before                 string
-	Missing, Extra         []string
-	Regressed, CutOff      bool
+	Title, Where, Prompt string
+	Kinds                []string // the values of the filters that show it
+	Expected, Got        score.Spans
+	Edits                []score.Edit
+	Before, BeforeScore  string // empty without that reply
+	Missing, Extra       []string
+	Regressed, CutOff    bool
+}
+
+// rowScore describes a reply by its value of a metric, and the kind of its failure.
+func rowScore(metric string, reply *record.ScoredReply) string {
+	switch {
+	case metric == score.Accuracy && reply.Correct:
+		return "right"
+	case metric == score.Accuracy:
+		return cmp.Or(reply.Failure, "wrong")
+	}
+	return strings.TrimSuffix(strings.TrimPrefix(metric, "mean ")+" "+score.Format(metric, reply.Score)+", "+reply.Failure, ", ")
+}
+
+// The values of the filters that are no kind of failure.
+const regressedKind, correctKind = "made worse by training", "right"
+
+func (r TaskRow) kinds() (kinds []string) {
+	if r.Failure != "" {
+		kinds = append(kinds, r.Failure)
+	} else if r.Correct {
+		kinds = append(kinds, correctKind)
+	}
+	if r.Regressed() {
+		kinds = append(kinds, regressedKind)
+	}
+	return kinds
 }
 
 func (r *run) viewOf(row TaskRow, limit int) rowView {
 	const maxItems = 20
-	format := func(reply *record.ScoredReply) string {
-		if metric := score.TaskHeadline(r.Task).Metric; metric != score.Accuracy {
-			return metric + " " + score.Format(metric, reply.Score)
-		} else if reply.Correct {
-			return "right"
-		}
-		return "wrong"
-	}
+	metric := r.headline().Metric
 	shorten := func(items []string) (short []string) {
 		for _, item := range items[:min(len(items), maxItems)] {
 			short = append(short, truncate(item, limit/4))
@@ -169,26 +196,33 @@ func (r *run) viewOf(row TaskRow, limit int) rowView {
 		return short
 	}
 	v := rowView{
-		Where: row.Where, Prompt: lastCharacters(cmp.Or(row.Question, row.Prompt), limit), Failure: row.Failure,
-		Score:   format(&row.ScoredReply),
+		Title: rowScore(metric, &row.ScoredReply), Where: row.Where, Prompt: lastCharacters(cmp.Or(row.Question, row.Prompt), limit),
+		Kinds:   append([]string{}, row.kinds()...),
 		Missing: shorten(row.Missing), Extra: shorten(row.Extra), Regressed: row.Regressed(), CutOff: row.CutOff,
 	}
-	v.Expected, v.Got = score.MarkDifference(row.Expected, row.Answer)
 	if row.Failure == "" || v.Missing != nil || v.Extra != nil { // the order or the notation may differ without harm
-		v.Expected, v.Got = score.Marked{After: row.Expected}, score.Marked{After: row.Answer}
+		texts := plain(truncate(row.Expected, limit), truncate(row.Answer, limit))
+		v.Expected, v.Got = texts[0], texts[1]
+	} else {
+		v.Expected, v.Got, v.Edits = score.MarkWords(row.Expected, row.Answer, limit)
 	}
-	v.Expected, v.Got = v.Expected.Shorten(limit), v.Got.Shorten(limit)
 	if row.Before != nil {
-		v.Before, v.BeforeScore = truncate(row.Before.Answer, limit), format(row.Before)
+		v.Before, v.BeforeScore = truncate(row.Before.Answer, limit), rowScore(metric, row.Before)
 	}
 	return v
 }
 
 // rowList is the page's list of replies.
 type rowList struct {
-	Rows                      []rowView
-	Total                     int
-	Regressed, ShownRegressed int
+	Rows    []rowView
+	Total   int
+	Filters []rowFilter
+}
+
+// rowFilter is a choice of rows. Count includes those that the page leaves out.
+type rowFilter struct {
+	Kind, Label string // Kind is "" for all rows
+	Count       int
 }
 
 // rowList returns nil if the run has kept no replies.
@@ -196,18 +230,21 @@ func (r *run) rowList() *rowList {
 	if r.taskRows == nil {
 		return nil
 	}
-	l := &rowList{Total: len(r.taskRows)}
+	l := &rowList{Total: len(r.taskRows), Filters: []rowFilter{{"", "All replies", len(r.taskRows)}}}
+	counts := map[string]int{}
 	for i, row := range r.taskRows {
-		isShown := i < pageRows || row.Regressed() && l.ShownRegressed < pageRegressedRows
+		isShown := i < pageRows
+		for _, kind := range row.kinds() {
+			counts[kind]++
+			isShown = isShown || counts[kind] <= pageRowsOfKind
+		}
 		if isShown {
 			l.Rows = append(l.Rows, r.viewOf(row, pageReplyExcerpt))
 		}
-		if row.Regressed() {
-			l.Regressed++
-			if isShown {
-				l.ShownRegressed++
-			}
-		}
+	}
+	mostCommonFirst := func(a, b string) int { return cmp.Or(counts[b]-counts[a], cmp.Compare(a, b)) }
+	for _, kind := range slices.SortedFunc(maps.Keys(counts), mostCommonFirst) {
+		l.Filters = append(l.Filters, rowFilter{kind, kind, counts[kind]})
 	}
 	return l
 }
@@ -246,22 +283,23 @@ func (l *Replies) print(p *printer) {
 	}
 }
 
-// print puts the differing words between >> and <<, since brackets are common in JSON.
+// print lists the changed words apart, since any mark inside a reply could be taken for its text.
 func (v rowView) print(p *printer) {
-	title := v.Where + ": " + v.Score
-	if v.Failure != "" {
-		title += ", " + v.Failure
-	}
-	p.heading(title)
-	marked := func(m score.Marked) string {
-		if m.Changed != "" && m.Before+m.After != "" {
-			m.Changed = ">>" + m.Changed + "<<"
-		}
-		return cmp.Or(m.String(), `""`)
-	}
+	const maxEdits, editExcerpt = 5, 60
+	p.heading(v.Where + ": " + v.Title)
 	p.item("Prompt", v.Prompt)
-	p.item("Expected", marked(v.Expected))
-	p.item("Got", marked(v.Got))
+	p.item("Expected", cmp.Or(v.Expected.String(), `""`))
+	p.item("Got", cmp.Or(v.Got.String(), `""`))
+	var edits []string
+	for _, e := range v.Edits[:min(len(v.Edits), maxEdits)] {
+		edits = append(edits, fmt.Sprintf("%q → %q", truncate(e.From, editExcerpt), truncate(e.To, editExcerpt)))
+	}
+	if len(v.Edits) > maxEdits {
+		edits = append(edits, fmt.Sprintf("and %d more", len(v.Edits)-maxEdits))
+	}
+	if len(v.Expected)+len(v.Got) > 2 { // otherwise they differ as a whole
+		p.item("Changed", strings.Join(edits, "; "))
+	}
 	p.item("Missing", strings.Join(v.Missing, "; "))
 	p.item("Extra", strings.Join(v.Extra, "; "))
 }

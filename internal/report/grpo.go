@@ -110,7 +110,7 @@ func (r *run) grpoCharts() (charts []chart) {
 		if value, ok := cmp.Or(r.GRPO.After, &record.HeldOutReward{}).Metrics[name]; ok && r.exportedBest() { // its full evaluation has no row
 			heldOut[false] = heldOut[false].followedBy(append(series{{r.BestStep, value}}, heldOut[false].after(r.BestStep)...))
 		}
-		charts = append(charts, r.newChart(name+glosses[name], true,
+		charts = append(charts, r.newChart(name+glosses[name], zeroScale,
 			curve{Label: "training, sampled", Class: "blue", points: r.grpo[name]},
 			curve{Label: "held-out subset", Class: "purple", points: heldOut[true]},
 			curve{Label: "held-out, greedy", Class: "orange", points: heldOut[false]}))

@@ -50,8 +50,8 @@ func TestRewardsAreComparedByFingerprint(t *testing.T) {
 	a := grpoFiles(t, "a", -0.5, 0)
 	b := grpoFiles(t, "a", -0.1, 0)
 	other := grpoFiles(t, "b", 1, 1)
-	wantText(t, printed(Compare(reportOf(t, a), reportOf(t, b), Defaults{})), "+0.4000, beyond spread")
-	if c := Compare(reportOf(t, a), reportOf(t, other), Defaults{}).Results[0]; c.Verdict != "not comparable" {
+	wantText(t, printed(compare(reportOf(t, a), reportOf(t, b))), "+0.4000, beyond spread")
+	if c := compare(reportOf(t, a), reportOf(t, other)).Results[0]; c.Verdict != "not comparable" {
 		t.Errorf("got %+v", c)
 	}
 	wantText(t, printed(Listing{

@@ -35,7 +35,7 @@ type Entry struct {
 	Score   *score.Headline  `json:"score,omitempty"`
 	Verdict *verdict.Verdict `json:"verdict,omitempty"` // nil for a run without an export, unless training damaged its weights
 
-	// Only List and CompareAll set these.
+	// Only List and Compare set these.
 	HeldOutReward *float64          `json:"held_out_reward,omitempty"`
 	HeldOutLoss   *float64          `json:"held_out_loss,omitempty"`
 	TaskAccuracy  *float64          `json:"task_accuracy,omitempty"`
@@ -50,7 +50,7 @@ type Entry struct {
 func (r *run) entry() Entry {
 	e := Entry{
 		Name: r.name, State: r.state(), Started: r.Started, Model: orZero(r.Model.Source),
-		Steps: r.steps(), Note: r.Note, Problems: r.problems, Score: score.HeadlineOf(&r.Run),
+		Steps: r.steps(), Note: r.Note, Problems: r.problems, Score: r.headline(),
 	}
 	if v := verdict.Of(&r.Run); r.ExportedStep > 0 || v.Kind == verdict.Ruined {
 		e.Verdict = &v
@@ -61,9 +61,12 @@ func (r *run) entry() Entry {
 	return e
 }
 
+// failureSubjects says in plain words what each class of failure is about.
+var failureSubjects = map[string]string{"modelling": "training", "input": "input", "infrastructure": "infrastructure"}
+
 func (e Entry) outcome() string {
 	if e.FailureClass != "" {
-		return fmt.Sprintf("%s (%s)", e.State, e.FailureClass)
+		return fmt.Sprintf("%s: %s", e.State, failureSubjects[e.FailureClass])
 	}
 	return string(e.State)
 }

@@ -41,6 +41,13 @@ func (s series) followedBy(later series) series {
 	return slices.Concat(s, later)
 }
 
+// merge returns the points of both, in step order.
+func (s series) merge(other series) series {
+	all := slices.Concat(s, other)
+	slices.SortStableFunc(all, func(a, b point) int { return cmp.Compare(a.step, b.step) })
+	return all
+}
+
 // quartiles interpolates between values. s must not be empty.
 func (s series) quartiles() (lower, median, upper float64) {
 	sorted := make([]float64, len(s))

@@ -3,7 +3,10 @@ package report
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	_ "embed"
+	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"html/template"
 	"slices"
@@ -24,7 +27,45 @@ var (
 	comparisonTemplate string
 	//go:embed page.css
 	pageStyle string
+	//go:embed page.js
+	pageScript string
 )
+
+// assets are what both pages embed. The policy allows only that script, so that no text of a user could run.
+type assets struct {
+	Style  template.CSS
+	Script template.JS
+	Policy string
+}
+
+func newAssets(hasImages bool) assets {
+	digest := sha256.Sum256([]byte(pageScript))
+	policy := "default-src 'none'; style-src 'unsafe-inline'; script-src 'sha256-" + base64.StdEncoding.EncodeToString(digest[:]) + "'"
+	if hasImages {
+		policy += "; img-src data:"
+	}
+	return assets{template.CSS(pageStyle), template.JS(pageScript), policy}
+}
+
+// encodeCurves returns the points of a chart in the form that page.js reads.
+func encodeCurves(c chart) (string, error) {
+	var curves [][3]any
+	for _, curve := range c.Curves {
+		var points [][3]any
+		for _, p := range curve.Points {
+			points = append(points, [3]any{p.At, p.X, p.Y})
+		}
+		if points != nil {
+			curves = append(curves, [3]any{curve.Label, curve.Class, points})
+		}
+	}
+	return encodeJSON(curves)
+}
+
+func encodeJSON(value any) (string, error) {
+	encoded, err := json.Marshal(value)
+	return string(encoded), err
+}
 
 // nameSegment matches a part of a metric's name, after which a line may break.
 var nameSegment = lazyregexp.New(`frac_reward_|[a-z]+_limit_|(?:call|failure|malformed)_|[^/]+/?|/`)
@@ -36,6 +77,8 @@ func parseTemplates() (*template.Template, error) {
 	return template.New(pageFile).Funcs(template.FuncMap{
 		"class":      func(s any) string { return strings.ReplaceAll(fmt.Sprint(s), " ", "-") },
 		"confidence": score.DescribeConfidence,
+		"curves":     encodeCurves,
+		"json":       encodeJSON,
 		"excerpt":    func(s string) string { return truncate(s, pageExcerpt) },
 		"score":      score.Format,
 		"segments":   func(s string) []string { return nameSegment.FindAllString(s, -1) },
@@ -50,10 +93,11 @@ func (r *Report) html() ([]byte, error) {
 	}
 	var page bytes.Buffer
 	learning, infrastructure := r.sections()
+	replies := r.run.replyTable(pageExcerpt)
 	err = t.Execute(&page, struct {
 		*Report
 		Record                   *record.Run
-		Style                    template.CSS
+		Assets                   assets
 		Learning, Infrastructure section
 		Replies                  *replyTable
 		TaskRows                 *rowList
@@ -64,7 +108,7 @@ func (r *Report) html() ([]byte, error) {
 		Bars                     []barChart
 		Groups                   []string
 	}{
-		r, &r.run.Run, template.CSS(pageStyle), learning, infrastructure, r.run.replyTable(pageExcerpt), r.run.rowList(),
+		r, &r.run.Run, newAssets(replies.HasImages()), learning, infrastructure, replies, r.run.rowList(),
 		r.run.episodeGroups(pageExcerpt), r.run.learningCharts(),
 		r.run.confidenceChart(), r.run.throughputChart(), r.run.barCharts(), groups,
 	})

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"html"
@@ -76,9 +77,13 @@ func pageWithMarkup(t *testing.T) (page []byte, texts []string) {
 func TestPageEscapesUserText(t *testing.T) {
 	page, texts := pageWithMarkup(t)
 	wantText(t, html.UnescapeString(string(page)), texts...)
-	if found := regexp.MustCompile(`<img|<script|<a |ZgotmplZ|NaN`).Find(page); found != nil {
+	if found := regexp.MustCompile(`<img|<script|<a href=[^"]|ZgotmplZ|NaN`).Find(withoutOwnScript(page)); found != nil {
 		t.Errorf("the page contains %s", found)
 	}
+}
+
+func withoutOwnScript(page []byte) []byte {
+	return bytes.Replace(page, []byte("<script>"+pageScript+"</script>"), nil, 1)
 }
 
 func TestPageInChromium(t *testing.T) {
@@ -127,6 +132,7 @@ func dumpDOM(t *testing.T, browser, url string) string {
 		"--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-dev-shm-usage",
 		"--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-proxy-server",
 		"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--user-data-dir=" + t.TempDir(),
+		"--virtual-time-budget=10000", // for scripts that wait for frames
 	}
 	if os.Geteuid() == 0 { // Chromium's sandbox does not run as root
 		args = append(args, "--no-sandbox")
@@ -149,9 +155,9 @@ func TestLongCurveKeepsSpikes(t *testing.T) {
 		c.points[i] = point{i + 1, 1}
 	}
 	c.points[54_321].value = 9
-	drawn := c.draw(plot.Axis{End: 100_000}, plot.Axis{Start: 10})
-	if got := strings.Count(drawn.Line, ","); got != maxChartPoints {
-		t.Errorf("got %d points, want %d", got, maxChartPoints)
+	drawn := c.draw(plot.Axis{End: 100_000}, plot.Axis{Start: 10}, minCurvePoints)
+	if got := strings.Count(drawn.Line, ","); got != minCurvePoints {
+		t.Errorf("got %d points, want %d", got, minCurvePoints)
 	}
 	wantText(t, drawn.Band, " 54.38,10 ")
 }

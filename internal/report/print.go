@@ -91,7 +91,7 @@ func (p *printer) table(header []string, rows [][]string) {
 		return
 	}
 	w := tabwriter.NewWriter(&p.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "\n%s\t\n", strings.ToUpper(strings.Join(header, "\t")))
+	fmt.Fprintf(w, "\n%s\t\n", strings.Join(upperLabels(header), "\t"))
 	for _, row := range rows {
 		for _, cell := range row {
 			fmt.Fprintf(w, "%s\t", EscapeControls(cell))
@@ -99,6 +99,17 @@ func (p *printer) table(header []string, rows [][]string) {
 		fmt.Fprintln(w)
 	}
 	w.Flush()
+}
+
+// upperLabels capitalizes the cells of a header, except those with a path, which is the name of a run.
+func upperLabels(header []string) (cells []string) {
+	for _, cell := range header {
+		if !strings.Contains(cell, "/") {
+			cell = strings.ToUpper(cell)
+		}
+		cells = append(cells, cell)
+	}
+	return cells
 }
 
 // labels escapes the cells of a header that come from files.

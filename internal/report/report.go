@@ -3,9 +3,11 @@ package report
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
@@ -19,6 +21,7 @@ import (
 type Report struct {
 	Entry
 	Failure *Failure `json:"failure,omitempty"`
+	Context []string `json:"score_context,omitempty"` // see scoreContext
 	Caveats []string `json:"caveats,omitempty"`
 	Claims  []Claim  `json:"claims"`
 	Results []Result `json:"results"`
@@ -45,20 +48,35 @@ func (r *Report) UsedAllRows() bool {
 	return r.Rows != nil && r.Rows.TotalLeftOut() == 0 && r.run.Data.TruncatedRows == 0
 }
 
-// Open reads the run in a directory or at an S3 URI. Damaged files become the report's
+// Open reads the run in a directory or at an S3 URI, or a file of eval --replies. Damaged files become the report's
 // Problems.
 func Open(ctx context.Context, location string) (*Report, error) {
-	read, err := openDir(ctx, location)
-	if err != nil {
-		return nil, err
+	var r *run
+	var err error
+	if isRepliesFile(location) {
+		r, err = readRepliesFile(ctx, location)
+	} else if read, dirErr := openDir(ctx, location); dirErr != nil {
+		return nil, dirErr
+	} else {
+		r, err = readRun(read, baseName(location))
 	}
-	r, err := readRun(read, baseName(location))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", location, err)
 	}
 	report := newReport(r)
 	report.location = location
 	return report, ctx.Err()
+}
+
+// OpenAll reads several runs at once. The error names each that cannot be read.
+func OpenAll(ctx context.Context, locations []string) ([]*Report, error) {
+	reports, errs := make([]*Report, len(locations)), make([]error, len(locations))
+	var readers sync.WaitGroup
+	for i, location := range locations {
+		readers.Go(func() { reports[i], errs[i] = Open(ctx, location) })
+	}
+	readers.Wait()
+	return reports, errors.Join(errs...)
 }
 
 func baseName(location string) string {
@@ -69,11 +87,14 @@ func baseName(location string) string {
 }
 
 func newReport(r *run) *Report {
+	if r.fileScore != nil {
+		return &Report{Entry: r.entry(), Context: r.scoreContext(), Failures: r.failures(), run: r, location: r.name}
+	}
 	report := &Report{
 		Entry: r.entry(), Failure: r.failure(), Claims: r.claims(),
 		Results: r.results(), HeldOutSamples: r.HeldOutSamples, run: r, location: r.name,
 	}
-	report.EarlierStages = r.stageNotes()
+	report.Context, report.EarlierStages = r.scoreContext(), r.stageNotes()
 	report.PhaseTimes = r.phaseTimes()
 	report.Task, report.Sources = r.Task, r.Data.Sources
 	report.Failures = r.failures()
@@ -87,10 +108,6 @@ func newReport(r *run) *Report {
 	report.Rows = r.Data.Rows
 	if note := r.Data.RowsNote(); note != "" && !report.UsedAllRows() {
 		report.Caveats = append(report.Caveats, note)
-	}
-	if h := r.Data.History; h != nil && h.HeldOutRows+h.TaskRows > 0 {
-		report.Caveats = append(report.Caveats, fmt.Sprintf("%s and %s were not scored, because an earlier stage has trained on their prompts.",
-			text.Count(h.HeldOutRows, "held-out row"), text.Count(h.TaskRows, "task row")))
 	}
 	if d := r.VideoDamage(); d.Clips > 0 {
 		report.Caveats = append(report.Caveats, fmt.Sprintf("Decoding found damage in %s, and repeated the last good frame in place of %s. "+
@@ -127,6 +144,9 @@ func (r *Report) WritePage(ctx context.Context, location string) (string, error)
 	if err != nil {
 		return "", err
 	}
+	if location == "" && r.IsRepliesFile() {
+		location = strings.TrimSuffix(r.location, ".jsonl") + ".html"
+	}
 	if location != "" && !store.IsURI(location) {
 		return location, atomicfile.WriteOutput(location, pageKind, atomicfile.Content(page))
 	}
@@ -137,6 +157,9 @@ func (r *Report) WritePage(ctx context.Context, location string) (string, error)
 
 // Outline describes the run in one line.
 func (r *Report) Outline() string {
+	if r.IsRepliesFile() {
+		return "Replies from gofsdp eval"
+	}
 	var parts []string
 	if r.Model != "" {
 		parts = append(parts, r.Model)
@@ -172,10 +195,15 @@ func seconds(s float64) string {
 }
 
 func (r *Report) printSummary(p *printer) {
-	p.heading(fmt.Sprintf("Run %s: %s", r.Name, r.outcome()))
+	if r.IsRepliesFile() {
+		p.heading(r.Name)
+	} else {
+		p.heading(fmt.Sprintf("Run %s: %s", r.Name, strings.Replace(r.outcome(), ": ", " in ", 1)))
+	}
 	if r.Score != nil {
 		p.item("Score", r.Score.String())
 	}
+	p.item("Context", strings.Join(r.Context, " "))
 	if v := r.Verdict; v != nil {
 		p.item("Verdict", sentence(v.String()))
 		p.item("Advice", v.Advice())
@@ -226,6 +254,9 @@ type section struct {
 
 // sections separates what the model learned from how the machines performed.
 func (r *Report) sections() (learning, infrastructure section) {
+	if r.IsRepliesFile() {
+		return learning, infrastructure
+	}
 	learning.Results, infrastructure.Results = r.run.learningResults(), r.run.performanceResults()
 	for _, c := range r.Claims {
 		if c.ID == "learning" || c.ID == "task" || c.ID == "images" {

@@ -34,7 +34,7 @@ func (r *run) rewardCharts() []chart {
 		return nil
 	}
 	draw := func(name string, training, heldOut series) chart {
-		return r.newChart(name, true, curve{Label: "training", Class: "blue", points: training},
+		return r.newChart(name, zeroScale, curve{Label: "training", Class: "blue", points: training},
 			curve{Label: "held-out", Class: "orange", points: heldOut})
 	}
 	return []chart{

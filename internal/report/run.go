@@ -14,7 +14,10 @@ import (
 
 	"github.com/goccy/go-yaml"
 
+	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
+	"github.com/gofsdp/gofsdp/internal/eval/score"
+	"github.com/gofsdp/gofsdp/internal/eval/verdict"
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
@@ -35,6 +38,8 @@ type run struct {
 	problems []Problem
 	episodes []record.CompletionGroup // of the first and the last saved step
 	taskRows []TaskRow                // worst first
+
+	fileScore *score.Headline // only of a file of replies
 }
 
 // Problem describes a missing or damaged file.
@@ -243,6 +248,11 @@ func (r *run) state() record.State {
 		return "unknown"
 	}
 	return r.Outcome.State
+}
+
+// diverged reports whether the run's losses may be far beyond those of a healthy one.
+func (r *run) diverged() bool {
+	return len(r.Instabilities) > 0 || r.cause() == exit.CauseNotFinite || verdict.Of(&r.Run).Kind == verdict.Ruined
 }
 
 func (r *run) simulated() bool {

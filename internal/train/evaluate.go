@@ -16,6 +16,7 @@ import (
 type Evaluation struct {
 	Loss        float64 // nats per target or, with DPO, per pair
 	Targets     int64
+	Margin      float64            `json:",omitzero"` // half the 95% interval of Loss; see EvaluateWithMargin
 	BitsPerByte float64            // NaN where not all of the set was evaluated
 	Rewards     record.PairRewards // DPO's Metrics as a struct
 	// Sources has an entry for each of data.sources, or is nil.

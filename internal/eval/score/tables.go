@@ -110,6 +110,9 @@ func TaskTables(t *record.Task) (tables []Table) {
 			text.Count(s.Examples, "example"), s.BaselineMAE)
 		tables = append(tables, beforeAndAfter(title, "metric", before.Numbers, s, numberRows))
 	}
+	if intervals := intervalTable(t.Score); intervals != nil {
+		tables = append(tables, *intervals)
+	}
 	if s := after.Confidence; s != nil {
 		tables = append(tables, confidenceTable(s))
 	}

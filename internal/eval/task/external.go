@@ -25,6 +25,10 @@ type Verdict struct {
 	Answer  string `json:"answer"`
 	Correct bool   `json:"correct"`
 	CutOff  bool   `json:"cut_off"`
+
+	Question string `json:"question,omitempty"`
+	record.Grade
+	Summary *record.RepliesSummary `json:"summary,omitempty"`
 }
 
 // SameAnswer compares two replies to one example by value, since servers reformat tool calls.
@@ -84,8 +88,8 @@ func (t *Task) ScoreServed(indices []int, served []openai.Reply) (*record.Task, 
 	o.details.Confidence = nil
 	verdicts := make([]Verdict, len(indices))
 	var wrong []int
-	for k, r := range replies {
-		verdicts[k] = Verdict{r.whole.text, strings.ToValidUTF8(o.answers[k].text, "\uFFFD"), o.correct[k], r.whole.cutOff}
+	for k, r := range answered.Replies(o) {
+		verdicts[k] = Verdict{r.Reply, strings.ToValidUTF8(r.Answer, "\uFFFD"), r.Correct, r.CutOff, r.Question, r.Grade, r.Summary}
 		if !o.correct[k] {
 			wrong = append(wrong, k)
 		}

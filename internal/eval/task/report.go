@@ -40,10 +40,17 @@ func (t *Task) String() string {
 
 // Result builds the record of an evaluation. before may be nil.
 func (t *Task) Result(before, after *Outcome, minAccuracy float64) *record.Task {
+	r := t.result(before, after, minAccuracy)
+	r.Score.Intervals = t.intervals(after, r.Graded)
+	return r
+}
+
+// result is Result without the intervals of the minor scores, which take time.
+func (t *Task) result(before, after *Outcome, minAccuracy float64) *record.Task {
 	r := &record.Task{
 		Metric: "exact_match", Fingerprint: hex.EncodeToString(t.Fingerprint()), Examples: len(t.examples),
 		MajorityBaseline: t.majorityBaseline(), Score: after.Score(), MinAccuracy: minAccuracy,
-		TopAnswerShare: t.topAnswerShare(),
+		TopAnswerShare: t.topAnswerShare(), Rows: max(t.rows, len(t.examples)),
 	}
 	if t.MultipleChoice() {
 		r.Metric = "multiple_choice"
@@ -156,6 +163,12 @@ func (t *Task) Replies(o *Outcome) []record.ScoredReply {
 			replies[i].Question = question
 		}
 	})
+	r := t.result(nil, o, 0)
+	h := score.TaskHeadline(r)
+	replies[0].Summary = &record.RepliesSummary{
+		Metric: h.Metric, Value: h.Value, Interval: h.Interval, Baseline: *h.Baseline, BaselineReply: h.BaselineReply,
+		ScorerVersion: r.ScorerVersion, Examples: r.Examples, Correct: r.Score.Correct,
+	}
 	return replies
 }
 

@@ -48,7 +48,10 @@ func ofTask(t *record.Task) Verdict {
 	case t.Change == nil:
 		return Unknown.because(fmt.Sprintf("the %s before training was not measured", h.Metric), "set train.task.before to true")
 	}
-	return Better.because(fmt.Sprintf("the replies score clearly higher than before training, and than %s", baseline))
+	if t.Copy != nil {
+		baseline = "a constant reply or a copy of the input"
+	}
+	return Better.because("the replies score clearly higher than before training, and than " + baseline)
 }
 
 func formatShare(x float64) string { return score.Format(score.Accuracy, x) }

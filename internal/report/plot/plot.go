@@ -26,12 +26,20 @@ type Chart struct {
 	Curves   []Curve
 	X, Y     []Tick
 	Restarts []float64
+	Exported *Tick // the step whose weights the run has exported
 }
 
 // Curve is what a Chart draws in one color.
 type Curve struct {
-	Label, Class     string // for the legend, and CSS classes
-	Line, Band, Dots string // SVG paths: stroked, filled, and from DotsPath
+	Label, Class     string  // for the legend, and CSS classes
+	Line, Band, Dots string  // SVG paths: stroked, filled, and from DotsPath
+	Points           []Point // for a page's readout
+}
+
+// Point is a position on the x-axis, and the texts of its two coordinates.
+type Point struct {
+	At   float64
+	X, Y string
 }
 
 // Tick is a labelled position on an axis. One on the y-axis may have a second label, on the right.
@@ -42,16 +50,27 @@ type Tick struct {
 }
 
 // Axis has the values at the positions 0 and 100. A y-axis therefore starts at its highest value.
-type Axis struct{ Start, End float64 }
+type Axis struct {
+	Start, End float64
+	Log        bool // both are positive
+}
 
 // Position returns where a value is, in percent with two decimals.
-func (a Axis) Position(v float64) float64 { return math.Round(1e4*(v-a.Start)/(a.End-a.Start)) / 100 }
+func (a Axis) Position(v float64) float64 {
+	if a.Log {
+		return Axis{Start: math.Log(a.Start), End: math.Log(a.End)}.Position(math.Log(max(v, math.SmallestNonzeroFloat64)))
+	}
+	return math.Round(1e4*(v-a.Start)/(a.End-a.Start)) / 100
+}
 
 // exponentZeros matches the zeros around the exponent's sign in 1.50e-04.
 var exponentZeros = lazyregexp.New(`\.?0*e-0?`)
 
 // Ticks returns up to six round values that are at least minStep apart.
 func (a Axis) Ticks(minStep float64) (ticks []Tick) {
+	if a.Log {
+		return a.logTicks()
+	}
 	rough := max(math.Abs(a.End-a.Start)/5, minStep)
 	step := math.Pow(10, math.Floor(math.Log10(rough)))
 	for _, factor := range []float64{1, 2, 5, 10} {
@@ -62,13 +81,34 @@ func (a Axis) Ticks(minStep float64) (ticks []Tick) {
 	}
 	for i := int(math.Ceil(min(a.Start, a.End) / step)); float64(i)*step <= max(a.Start, a.End); i++ {
 		v := float64(i) * step
-		label := fmt.Sprintf("%.6g", v)
+		tick := a.tick(v)
 		if step >= 1000 && v != 0 && v < 1e8 {
-			label = fmt.Sprintf("%.6gk", v/1000)
-		} else if v != 0 && math.Abs(v) < 1e-3 { // learning rates
-			label = exponentZeros.ReplaceAllString(fmt.Sprintf("%.2e", v), "e-")
+			tick.Label = fmt.Sprintf("%.6gk", v/1000)
 		}
-		ticks = append(ticks, Tick{At: a.Position(v), Label: label, Value: v})
+		ticks = append(ticks, tick)
+	}
+	return ticks
+}
+
+func (a Axis) tick(v float64) Tick {
+	label := fmt.Sprintf("%.6g", v)
+	if v != 0 && math.Abs(v) < 1e-3 { // learning rates
+		label = exponentZeros.ReplaceAllString(fmt.Sprintf("%.2e", v), "e-")
+	}
+	return Tick{At: a.Position(v), Label: label, Value: v}
+}
+
+// logTicks returns powers of ten, and three times each if there is room.
+func (a Axis) logTicks() (ticks []Tick) {
+	low, high := min(a.Start, a.End), max(a.Start, a.End)
+	decades := math.Log10(high / low)
+	stride := math.Ceil(decades / 6)
+	for exponent := stride * math.Floor(math.Log10(low)/stride); exponent <= math.Log10(high); exponent += stride {
+		for _, factor := range []float64{1, 3} {
+			if v := factor * math.Pow(10, exponent); low <= v && v <= high && (factor == 1 || decades <= 3) {
+				ticks = append(ticks, a.tick(v))
+			}
+		}
 	}
 	return ticks
 }

@@ -1,0 +1,170 @@
+package report
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	"github.com/gofsdp/gofsdp/internal/base/stats"
+	"github.com/gofsdp/gofsdp/internal/record"
+)
+
+// labelReplies returns the replies to rows of which those from first up to end are right.
+func labelReplies(rows, first, end int) (replies []record.ScoredReply) {
+	for i := range rows {
+		r := record.ScoredReply{
+			Where: fmt.Sprint("test.jsonl:", i+1), Prompt: fmt.Sprint("question ", i), Expected: "the lamp is on the shelf",
+			Answer: "a lamp is on the floor", Grade: record.Grade{Failure: []string{"wrong label", "unknown label"}[i%2]},
+		}
+		if first <= i && i < end {
+			r.Answer, r.Correct, r.Grade = r.Expected, true, record.Grade{Score: 1}
+		}
+		r.Reply = r.Answer
+		replies = append(replies, r)
+	}
+	return replies
+}
+
+func repliesFile(t testing.TB, replies []record.ScoredReply) []byte {
+	var content bytes.Buffer
+	must(t, record.WriteReplies(&content, replies))
+	return content.Bytes()
+}
+
+func scoredFiles(t testing.TB, replies []record.ScoredReply, changes ...func(*fixture)) fstest.MapFS {
+	f, correct := newFixture(), 0
+	for _, r := range replies {
+		correct += int(r.Score)
+	}
+	f.ExportedStep, f.Task.Examples, f.Task.Fingerprint = f.steps, len(replies), "task"
+	f.Task.Score = record.TaskScore{
+		Correct: correct, Accuracy: float64(correct) / float64(len(replies)), Interval: stats.Wilson(correct, len(replies)),
+	}
+	for _, change := range changes {
+		change(f)
+	}
+	files := f.files(t)
+	files[record.TaskAfterFile] = &fstest.MapFile{Data: repliesFile(t, replies)}
+	return files
+}
+
+// scoredRun is the fixture with replies to its task.
+func scoredRun(t testing.TB, name string, replies []record.ScoredReply, changes ...func(*fixture)) *Report {
+	r := reportOf(t, scoredFiles(t, replies, changes...))
+	r.location = name
+	return r
+}
+
+func withConfig(line string) func(*fixture) {
+	return func(f *fixture) { f.config += line + "\n" }
+}
+
+func TestComparisonIsEqualInEveryFormat(t *testing.T) {
+	first := "Sort each question into one of the bank's intents. "
+	changeData := func(f *fixture) { f.Data.Fingerprint, f.Note = record.Known("d2"), "fixed the labels" }
+	for name, c := range map[string]struct {
+		first, end int
+		changes    [2]func(*fixture)
+		want       []string
+		clear      bool
+	}{
+		"clear": {
+			first: 3, end: 90, clear: true,
+			want: []string{"The best is b, which is clearly better than a.", "40 rows got better, 3 got worse, and 57 scored the same"},
+		},
+		"unclear": {first: 4, end: 56, want: []string{"b has the best score, but is not clearly better than a.", "6 rows got better, 4 got worse"}},
+		"tie":     {end: 50, want: []string{"A tie: a has the same score as b.", "0 rows got better, 0 got worse"}},
+		"data":    {end: 50, changes: [2]func(*fixture){1: changeData}, want: []string{"d1", "d2", "fixed the labels"}},
+		"instruction": {
+			end: 50, want: []string{"briefly", "verbosely"},
+			changes: [2]func(*fixture){withConfig("model: " + first + "Reply briefly."), withConfig("model: " + first + "Reply verbosely.")},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for i, change := range c.changes {
+				if change == nil {
+					c.changes[i] = func(*fixture) {}
+				}
+			}
+			all := compareAll(scoredRun(t, "a", labelReplies(100, 0, 50), c.changes[0]), scoredRun(t, "b", labelReplies(100, c.first, c.end), c.changes[1]))
+			page, err := all.html()
+			must(t, err)
+			for _, out := range []string{string(page), printed(t, all.Document(), "text"), printed(t, all.Document(), "markdown")} {
+				wantText(t, out, c.want...)
+			}
+			var decoded struct{ Scores Comparison }
+			must(t, json.Unmarshal([]byte(printed(t, all.Document(), "json")), &decoded))
+			got := decoded.Scores
+			if got.Clear != c.clear || got.Summary != all.Summary || len(got.Rows.BetterRows) != c.end-50 || len(got.Rows.WorseRows) != c.first {
+				t.Errorf("the JSON has %+v", got)
+			}
+		})
+	}
+}
+
+func TestRankingLeavesOutAnotherScore(t *testing.T) {
+	c := compareAll(reportWith(t, func(f *fixture) { f.Task = nil }), scoredRun(t, "a", labelReplies(100, 0, 50)), scoredRun(t, "b", labelReplies(100, 0, 90)))
+	wantText(t, printed(t, c, "text"), "The best is b,", "by accuracy, and leaves out 1 run with another score")
+}
+
+func TestRunsOfOtherScorersAreNotRanked(t *testing.T) {
+	newer := func(f *fixture) { f.Task.ScorerVersion++ }
+	if c := compareAll(scoredRun(t, "a", labelReplies(100, 0, 50)), scoredRun(t, "b", labelReplies(100, 0, 90), newer)); c.Best != "" {
+		t.Errorf("the best is %s", c.Best)
+	}
+}
+
+func TestInterruptedRunShowsItsLastEvaluation(t *testing.T) {
+	r := reportWith(t, func(f *fixture) {
+		f.fail(130, "interrupted")
+		f.Task, f.Figures, f.evals = nil, record.Figures{}, map[int]string{10: "3.0,1.5", 30: "2.25,1.1"}
+	})
+	page, err := r.html()
+	must(t, err)
+	wantText(t, string(page), "2.2500 at step 30")
+	if bytes.Contains(page, []byte("no held-out data")) {
+		t.Error("the page denies the evaluation")
+	}
+}
+
+func TestRepliesFiles(t *testing.T) {
+	open := func(name string, content []byte) (*Report, error) {
+		file := filepath.Join(t.TempDir(), name)
+		must(t, os.WriteFile(file, content, 0o666))
+		return Open(t.Context(), file)
+	}
+	local, err := open("local.jsonl", repliesFile(t, labelReplies(40, 0, 38)))
+	must(t, err)
+	edited := "\ufeff" + strings.ReplaceAll(string(repliesFile(t, labelReplies(40, 0, 20))), "\n", "\r\n") + `{"where": "test.jsonl:41", "error": "timeout"}`
+	served, err := open("served.jsonl", []byte(edited))
+	must(t, err)
+	wantText(t, printed(t, local, "text"), "accuracy of 95.0% on 40 examples")
+	wantText(t, printed(t, compareAll(local, served).Document(), "text"),
+		"local.jsonl, which is clearly better", "0 rows got better, 18 got worse", "served.jsonl: 1 of 41 rows")
+	for content, want := range map[string]string{`{"prompt": "a", "completion": "b"}`: "no scored reply", "{}\nname,value": "line 2 is malformed"} {
+		_, err := open("train.jsonl", []byte(content))
+		wantText(t, fmt.Sprint(err), want, "gofsdp eval")
+	}
+}
+
+// BenchmarkCompare20Runs does the work of gofsdp diff --out on runs of 100,000 steps and 10,000 replies.
+func BenchmarkCompare20Runs(b *testing.B) {
+	dir := b.TempDir()
+	must(b, os.CopyFS(dir, scoredFiles(b, labelReplies(10_000, 0, 9000), func(f *fixture) { f.steps = 100_000 })))
+	var page []byte
+	for b.Loop() {
+		reports, err := OpenAll(b.Context(), strings.Fields(strings.Repeat(dir+" ", 20)))
+		must(b, err)
+		c := compareAll(reports...)
+		must(b, Print(io.Discard, c, "text"))
+		page, err = c.html()
+		must(b, err)
+	}
+	b.ReportMetric(float64(len(page)), "page-bytes")
+}
