@@ -21,7 +21,8 @@ func (c *coordinator) printSummary() {
 	if headline := score.HeadlineOf(c.rec); headline != nil {
 		fmt.Fprintln(out, "score:", headline)
 	}
-	if v := verdict.Of(c.rec); v.Kind != verdict.Unknown || v.Next != nil {
+	if !c.rec.InfrastructureOnly {
+		v := verdict.Of(c.rec)
 		fmt.Fprintf(out, "verdict: %s\n", strings.TrimSpace(v.String()+". "+v.Advice()))
 	}
 	if c.spec.Cluster || c.location() != c.dir.Path() {

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path/filepath"
@@ -67,7 +68,9 @@ func (r *preparedRank) sendHistory() error {
 	if r.start.Rank != 0 {
 		return nil
 	}
-	return r.sendFile(history.File, history.Union(r.run.History.Prompts, r.resumedHistory, r.run.Data.History()).Encode())
+	content := history.Union(r.run.History.Prompts, r.resumedHistory, r.run.Data.History()).Encode()
+	r.rec.Data.HistoryDigest = record.Hash(content)
+	return cmp.Or(r.sendFile(history.File, content), r.send(event{Record: &r.rec}))
 }
 
 // readHistory returns the history of the run, or else of the one whose checkpoint it continues. It is nil without either.

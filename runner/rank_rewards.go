@@ -97,7 +97,7 @@ func (r *preparedRank) restoreRewards(m *checkpoint.Manifest, _ tensorReader, to
 		to.Best = nil
 		r.printf("note: each held-out prompt now counts once, %s\n", restart)
 	default:
-		g.Before, g.Warnings, g.Varied = was.Before, was.Warnings, was.Varied
+		g.Before, g.Warnings, g.Varied, g.Trend = was.Before, was.Warnings, was.Varied, was.Trend
 		g.Rewards = was.Rewards // with the environment's, which only metrics reveal
 	}
 }
@@ -204,6 +204,7 @@ func addEnvironmentRewards(g *record.GRPO, m record.Metrics) {
 func (c *rewardCheck) Step(s record.StepReport) error {
 	g := &c.rec.GRPO
 	addEnvironmentRewards(g, s.Metrics)
+	g.Trend.Add(c.watch.Groups, s.Metrics)
 	c.watch.Score = scoreMetric(g.Rewards)
 	found, withdrawn := c.functions.Step(g, s.Step, s.Steps, s.Metrics, s.RewardInputs)
 	for _, w := range append(c.tools.Step(s.Step, s.Steps, s.Metrics), c.watch.Step(s.Step, s.Steps, s.Metrics)...) {

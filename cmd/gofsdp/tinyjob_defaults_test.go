@@ -45,7 +45,9 @@ func compareJobs(t *testing.T, byHand, byInit *tinyJob) {
 		// Only init runs the user's code, which tells it how long the prompts of episodes are, and so what they leave of a short context.
 		isEstimate := (key == "data.sequence_length" || key == "train.grpo.max_completion_length") && byHand.is("kind", "tools", "episode")
 		isRoom := key == "data.max_sequence_length" && !byHand.supervised() // for a written length to grow into
-		if got[key] != want[key] && !isEstimate && !isRoom {
+		task := byInit.record.Task                                          // only init turns it on for free text and pairs
+		scoresText := key == "train.task.held_out" && task != nil && (!byHand.supervised() || task.Score.Text != nil)
+		if got[key] != want[key] && !isEstimate && !isRoom && !scoresText {
 			t.Errorf("%s is %s, and init chose %s", key, got[key], want[key])
 		}
 	}

@@ -151,7 +151,11 @@ func (r *twinRun) provideModel(base string) string {
 	if r.Start == "hub" {
 		return name
 	}
-	r.write("first.jsonl", repeatRows(8, twinRowWriter().chat))
+	i := 0
+	r.write("first.jsonl", repeatRows(8, func() string { // the job must score none of these
+		i++
+		return fmt.Sprintf(`{"messages": [{"role": "user", "content": "w%d"}, {"role": "assistant", "content": "so %[1]d"}]}`, i)
+	}))
 	r.write("first.yaml", `{model: `+name+`, data: {path: [first.jsonl], sequence_length: 64, holdout: 0}, scaling: {threads: 1},
   train: {steps: 2, batch: 1, baseline: none, lora: {rank: 8, merge: false}}, run: {name: first}}`)
 	r.mustRun("train", "first.yaml")

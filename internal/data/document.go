@@ -31,6 +31,7 @@ type document struct {
 	hashedTurns []turn
 	hashedWords uint64
 
+	isTextFile      bool
 	continued, more bool // pieces precede, follow
 
 	// Set in the last piece.

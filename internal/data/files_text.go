@@ -27,7 +27,7 @@ func (p *pass) readText(f *file, in *rows.File) error {
 	if f.parts.JoinsText() {
 		name = "the sample of " + name
 	}
-	d, line := document{file: f}, 1
+	d, line := document{file: f, isTextFile: true}, 1
 	f.textBytes, p.buf = 0, p.buf[:0]
 	for end := false; !end; {
 		if err := p.poll(); err != nil {

@@ -9,6 +9,7 @@ func TestUnreadMediaIsFoundByContent(t *testing.T) {
 	const lfs = "version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 9\n"
 	files := map[string]string{
 		"p.png": lfs, "p.mp4": lfs, "p.pdf": lfs, "still": "\x00\x00\x00\x1cftypavif", "code.ts": "export const a = 1;",
+		"logo": "<?xml version=\"1.0\"?>\n<svg width=\"9\"/>", "scan": "\x00\x00\x02\x00\x00\x00\x00\x00\x00",
 		"images/sub.png": testImages["A.png"],
 		"clip.ts":        strings.Repeat("\x47"+strings.Repeat("\x00", 187), 3),
 	}
@@ -17,6 +18,8 @@ func TestUnreadMediaIsFoundByContent(t *testing.T) {
 		`"file_name": "p.png"`:                              "run git lfs pull",
 		`"photo": "sub.png"`:                                "and data.images.root to",
 		`"file": "p.mp4"`:                                   "without the videos",
+		`"attachment": "logo"`:                              "SVG",
+		`"attachment": "scan"`:                              "TGA",
 		`"attachment": {"name": "still"}`:                   "AVIF",
 		`"file": ["clip.ts"]`:                               "transport stream",
 		`"video_url": "https://example.invalid/watch?v=1"`:  "URLs are not fetched",

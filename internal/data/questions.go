@@ -6,14 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Question is an example split before its final answer, for task evaluation.
@@ -26,8 +30,9 @@ type Question struct {
 	UserText  string  // the last user message without the template's tokens, or a plain prompt
 	Chat      bool
 	// Stops end the reply, besides the stop tokens of the model. A prompt outside the chat template's markup has none.
-	Stops []int32
-	Row   string // all columns, as a JSON object; an embedded image is "<binary>"
+	Stops  []int32
+	Row    string // all columns, as a JSON object; an embedded image is "<binary>"
+	Origin `json:"-"`
 	// Images are those of the prompt. Its text has one pad token for each; see ExpandImages.
 	Images []Image
 
@@ -43,6 +48,37 @@ type Question struct {
 	// Conversation is an opaque value from which the prompt is rendered again with tools. It is nil unless the
 	// settings are from ForTools, and for a prompt that its row has already rendered or whose last message is continued.
 	Conversation any `json:"-"`
+}
+
+// Origin is what a Question knows of its row besides the text.
+type Origin struct {
+	RowHash        uint64 // of the Row that ReplaceRow has removed
+	Trained        bool   // a SeenFilter has found the row, and kept it
+	HistoryMissing bool
+}
+
+// ReplaceRow sets Row, and keeps a hash of the original.
+func (q *Question) ReplaceRow(row string) { q.RowHash, q.Row = q.rowHash(), row }
+
+func (q *Question) rowHash() uint64 {
+	if q.RowHash != 0 {
+		return q.RowHash
+	}
+	return wordHash{}.with(gjson.Get(q.Row, "@ugly").Raw).sum
+}
+
+// Source tells the rows of different evaluations apart, whatever their templates and their places.
+func (q Question) Source() record.ReplySource {
+	s := record.ReplySource{Trained: q.Trained, HistoryMissing: q.HistoryMissing}
+	var images wordHash
+	for _, image := range q.Images {
+		images, s.Images = images.with(fmt.Sprintf("%x", image.Hash)), append(s.Images, filepath.Base(image.Path))
+	}
+	if q.Images != nil {
+		s.ImageDigest = fmt.Sprintf("%016x", images.sum)
+	}
+	s.RowDigest = fmt.Sprintf("%016x", q.rowHash())
+	return s
 }
 
 // WithStops returns stops, and those of q that it lacks.
@@ -122,7 +158,8 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 		var probe skipProbe
 		stopped := false // by the caller
 		err = c.each(ctx, func(d *document) error {
-			if s.Seen.skips(prompts, d) {
+			seen := s.Seen.has(prompts, d)
+			if seen && !s.Seen.Keep {
 				return nil
 			}
 			_, choices := c.Cells.Find("choices")
@@ -144,8 +181,9 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 					return nil
 				}
 				if r.Scored && !c.readsChoices && !s.Tools {
-					q.Row = "{}" // a task would score its "choices" by likelihood
+					q.ReplaceRow("{}") // a task would score its "choices" by likelihood
 				}
+				q.Trained, q.HistoryMissing = seen, s.Seen != nil && s.Seen.Missing
 				if r.onQuestion != nil {
 					r.onQuestion(d)
 				}

@@ -40,6 +40,9 @@ type assignment struct {
 
 	bytes int64    // of the current document's pieces so far
 	text  wordHash // likewise
+	// opening is the hash of the first words of the current text file. previous has both hashes of the document before it.
+	opening  uint64
+	previous struct{ opening, words uint64 }
 }
 
 // placed is the last piece of a document, with its place in the split.
@@ -48,6 +51,7 @@ type placed struct {
 	index          int    // among the documents of the corpus
 	bytes          int64  // of all pieces
 	words          uint64 // hash of all pieces of plain text
+	opening        uint64 // hash of the first words of a text file
 	prompt         promptID
 	held, excluded bool
 }
@@ -88,9 +92,15 @@ func (s *split) add(piece *document) placed {
 		s.text.write(d.Text)
 		d.words = s.text.with("").sum
 	}
+	if d.isTextFile && !d.continued {
+		s.opening = hashOpening(d.Text)
+	}
 	if d.more {
 		return d
 	}
+	d.opening, s.opening = s.opening, 0
+	head := s.previous
+	s.previous.opening, s.previous.words = d.opening, d.words
 	s.documents++
 	s.bytes, s.text = 0, wordHash{}
 	d.prompt = s.keys.prompts.identify(piece)
@@ -111,7 +121,11 @@ func (s *split) add(piece *document) placed {
 		return d
 	}
 	s.heldDocs++
-	if _, scored := d.historyContents(); s.seen.check(s.history, scored, piece.where) && !s.holdsOutAll() {
+	_, scored := d.historyContents()
+	if d.tail && !s.history.Has(content{words: head.words}.key(0)) { // an earlier stage may have cut the file elsewhere, or not at all
+		scored = append(scored, content{words: head.opening})
+	}
+	if s.seen.check(s.history, scored, piece.where) && !s.holdsOutAll() {
 		d.held, d.excluded = false, true
 		s.excluded.rows.Add(d.index)
 	} else {

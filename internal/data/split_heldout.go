@@ -1,6 +1,7 @@
 package data
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -23,7 +24,7 @@ func (r QuestionReader) HeldOut(ctx context.Context, s Settings, d *Data) iter.S
 		if d.Prompts != nil {
 			for _, p := range d.Prompts.HeldOut {
 				q := p.Question
-				q.Row = "{}"
+				q.ReplaceRow("{}")
 				if q.HasAnswer() && !yield(q, nil) {
 					return
 				}
@@ -32,6 +33,7 @@ func (r QuestionReader) HeldOut(ctx context.Context, s Settings, d *Data) iter.S
 		if d.held == nil || d.HeldOut.IsPlainText() {
 			return
 		}
+		wordings := s.wording().prompts
 		err := d.eachHeldOut(ctx, s, func(c *corpus, doc *document) error {
 			for q, err := range r.questions(c, doc, d.Tokenizer) { // preparing d has reported bad rows
 				if err != nil || len(q.PromptIDs) == 0 || !q.HasAnswer() ||
@@ -39,7 +41,12 @@ func (r QuestionReader) HeldOut(ctx context.Context, s Settings, d *Data) iter.S
 					continue
 				}
 				reply := max(len(d.Tokenizer.Encode(nil, strings.TrimSpace(q.Reply))), len(d.Tokenizer.Encode(nil, q.Answer)))
-				q.Row = "{}"
+				// A cached row has lost its columns, so its texts stand for them.
+				request := cmp.Or(q.UserText, q.Prompt)
+				for _, fixed := range wordings {
+					request = fixed.Remove(request)
+				}
+				q.Row, q.RowHash = "{}", wordHash{}.with(request).with(q.Answer).sum
 				if len(q.PromptIDs)+reply <= s.SequenceLength && !yield(q, nil) {
 					return errStop
 				}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/history"
@@ -45,12 +46,13 @@ func (r SeenRows) Describe(noun string) string {
 type SeenFilter struct {
 	History  *history.Set
 	Keep     bool // the rows are only counted, as PrepareHeldOut always does
+	Missing  bool // History lacks the rows of a stage
 	SeenRows      // of the last reading
 }
 
-// skips counts a row of a task, and reports whether it is left out. f may be nil.
-func (f *SeenFilter) skips(h promptHasher, d *document) bool {
-	return f != nil && f.check(f.History, h.identify(d).scored, d.where) && !f.Keep
+// has counts a row of a task, and reports whether it is in the history. f may be nil.
+func (f *SeenFilter) has(h promptHasher, d *document) bool {
+	return f != nil && f.check(f.History, h.identify(d).scored, d.where)
 }
 
 // historyContents returns the forms in which a history has d, once it is trained on, and those by which it is found there.
@@ -59,7 +61,30 @@ func (d placed) historyContents() (trained, scored []content) {
 		return d.prompt.trained, d.prompt.scored
 	}
 	whole := content{words: d.words}
+	if d.opening != 0 {
+		trained, scored = []content{whole, {words: d.opening}}, []content{whole}
+		if ending := (content{words: hashEnding(d.Text)}); ending.words != 0 {
+			trained = append(trained, ending)
+			if d.tail { // whole files may share a footer
+				scored = append(scored, ending)
+			}
+		}
+		return trained, scored
+	}
 	return append(d.prompt.trained, whole), append(d.prompt.scored, whole)
+}
+
+// A text file is also known by its first and last words, since it may have been edited, or cut for a holdout.
+const edgeWords, maxEdgeBytes = 40, 4096
+
+func hashOpening(text string) uint64 {
+	words := strings.Fields(text[:min(len(text), maxEdgeBytes)])
+	return ^wordHash{}.with(strings.Join(words[:min(len(words), edgeWords)], " ")).sum
+}
+
+func hashEnding(text string) uint64 {
+	words := strings.Fields(text[max(len(text)-maxEdgeBytes, 0):])
+	return wordHash{}.with(strings.Join(words[max(len(words)-edgeWords, 0):], " ")).sum
 }
 
 func addToHistory(h *history.Set, contents []content) {

@@ -107,6 +107,77 @@ func TestHistoryKeepsTrainedPromptsOutOfScores(t *testing.T) {
 	}
 }
 
+func TestHistoryFindsRewordedRows(t *testing.T) {
+	tok := baseTokenizer(t, chatMLTemplate)
+	// chats takes alternating requests and answers, in which # and % are a row's own words.
+	chats := func(messages ...string) Settings {
+		var content strings.Builder
+		for i := range 20 {
+			words := strings.NewReplacer("#", fmt.Sprintf("%c%d is in %x", 'a'+i, i, 31*i), "%", fmt.Sprint(i, " more"), "~", []string{"Hi", "Hey", "Yo"}[i%3])
+			var row []string
+			for n, m := range messages {
+				row = append(row, fmt.Sprintf(`{"role": %q, "content": %q}`, []string{"user", "assistant"}[n%2], words.Replace(m)))
+			}
+			fmt.Fprintf(&content, `{"messages": [%s]}`+"\n", strings.Join(row, ", "))
+		}
+		s := rowSettings(t, "a.jsonl", content.String())
+		s.Holdout, s.SequenceLength = 0, 256
+		return s
+	}
+	for name, c := range map[string]struct {
+		trained, scored Settings
+		seen            int
+	}{
+		"added instruction":    {chats("#", "A"), chats("#\nAnswer with a letter.", "A"), 20},
+		"removed instruction":  {chats(`Label "#".`, "A"), chats("#", "A"), 20},
+		"other instruction":    {chats("Label this: #", "A"), chats("Which class?\n\n#\nReply:", "A"), 20},
+		"later turn":           {chats("%", "B", "#", "A"), chats("#", "A"), 20},
+		"other task":           {chats("Label this: #", "A"), chats("Translate: #", "Z"), 20},
+		"several instructions": {chats("#", "A"), chats("~, label this: #", "A"), 20},
+		"short inputs":         {chats("Is % than 9?", "A"), chats("Count % sheep.", "A"), 0},
+		"other rows":           {chats("Label this: #", "A"), chats("Label this: %", "A"), 0},
+		"greetings":            {chats("~", "Hello.", "#", "A"), chats("~", "Hello.", "%", "A"), 0},
+		"same follow-up":       {chats("#", "A", "Sure?", "Yes."), chats("%", "A", "Sure?", "Yes."), 0},
+	} {
+		earlier, _ := openLogged(t, c.trained, Options{Tokenizer: tok})
+		c.scored.Seen = &SeenFilter{History: earlier.History(), Keep: true}
+		for _, err := range (QuestionReader{}).Read(t.Context(), c.scored, tok) {
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := c.scored.Seen; got.Seen != c.seen || got.Rows != 20 {
+			t.Errorf("%s: %d of %d rows count as trained, want %d", name, got.Seen, got.Rows, c.seen)
+		}
+	}
+}
+
+func TestHistoryFindsTheTrainedTailOfATextFile(t *testing.T) {
+	tok := baseTokenizer(t, chatMLTemplate)
+	var book strings.Builder
+	for i := range 3000 {
+		fmt.Fprintf(&book, "Line %d of the book.\n", i)
+	}
+	s := rowSettings(t, "book.txt", book.String())
+	for holdout, seen := range map[float64]int{0: 1, 0.1: 1, 0.2: 0} {
+		s.Holdout = holdout
+		earlier, _ := openLogged(t, s, Options{Tokenizer: tok})
+		s.Holdout = 0.2
+		if d, _ := openLogged(t, s, Options{Tokenizer: tok, History: earlier.History()}); d.Seen().Seen != seen {
+			t.Errorf("after a holdout of %v, %d tails count as trained, want %d", holdout, d.Seen().Seen, seen)
+		}
+	}
+	s.Holdout = 0
+	earlier, _ := openLogged(t, s, Options{Tokenizer: tok})
+	for _, edited := range []string{"Chapter 1\n" + book.String(), strings.ReplaceAll(book.String(), "\n", "\r\n") + "The end."} {
+		s := rowSettings(t, "edited.txt", edited)
+		s.Holdout = 0.2
+		if d, _ := openLogged(t, s, Options{Tokenizer: tok, History: earlier.History()}); d.Seen().Seen != 1 {
+			t.Errorf("the tail of %.30q counts as new", edited)
+		}
+	}
+}
+
 func TestHistoryOfAllRowsLeavesNothingToScore(t *testing.T) {
 	tok := baseTokenizer(t, chatMLTemplate)
 	all := lots(t, "")

@@ -226,19 +226,24 @@ func (s *split) findStoredWording(ctx context.Context) wording {
 	return s.findWording(ctx, func(d *document) *document { return d })
 }
 
-// findWording looks at the rows as view returns them. It ignores errors, which the next full pass reports.
-func (s *split) findWording(ctx context.Context, view func(*document) *document) (w wording) {
-	all := s.corpus.settings
-	for i := range max(len(all.Sources), 1) {
-		own := all
-		if len(all.Sources) > 0 {
-			own = all.OfSource(i)
+// wording returns the fixed text that the settings add.
+func (s Settings) wording() (w wording) {
+	for i := range max(len(s.Sources), 1) {
+		own := s
+		if len(s.Sources) > 0 {
+			own = s.OfSource(i)
 		}
 		if own.System != "" {
 			w.systems = append(w.systems, own.System)
 		}
 		w.prompts = append(w.prompts, own.rowOptions().Wordings()...)
 	}
+	return w
+}
+
+// findWording looks at the rows as view returns them. It ignores errors, which the next full pass reports.
+func (s *split) findWording(ctx context.Context, view func(*document) *document) (w wording) {
+	w = s.corpus.settings.wording()
 	// A later stage inherits the rows' own system prompt as data.system, and must still split them as this run does.
 	counts, chats := map[string]int{}, 0
 	_ = s.corpus.each(ctx, func(d *document) error {

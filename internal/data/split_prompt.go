@@ -14,6 +14,9 @@ import (
 type promptHasher struct {
 	fixed  wording
 	common openings
+	frames frames
+	// continued counts the sampled chats that go on after a question. One that several share, such as a greeting, identifies none.
+	continued map[content]int
 }
 
 // promptID is what identifies the prompt of a row. It is zero for a row without one.
@@ -26,8 +29,21 @@ type promptID struct {
 // newPromptHasher reads the first rows, to learn what most of them share.
 func (s *split) newPromptHasher(ctx context.Context) promptHasher {
 	fixed := s.findWording(ctx, (*document).asChat)
-	common, _ := s.findOpenings(ctx, func(d *document) *document { return fixed.remove(d.asChat()) })
-	return promptHasher{fixed, common}
+	h := promptHasher{fixed: fixed, continued: map[content]int{}}
+	var requests []string
+	h.common, _ = s.findOpenings(ctx, func(d *document) *document {
+		bare := fixed.remove(d.asChat())
+		turns := bare.turnList()
+		for _, t := range turns[:max(len(turns)-1, 0)] {
+			h.continued[t.question()]++
+		}
+		if all := bare.requests(); len(all) > 0 {
+			requests = append(requests, all[0])
+		}
+		return bare
+	})
+	h.frames = findFrames(requests)
+	return h
 }
 
 func (h promptHasher) identify(d *document) (id promptID) {
@@ -37,16 +53,21 @@ func (h promptHasher) identify(d *document) (id promptID) {
 	}
 	bare := h.fixed.remove(whole)
 	turns, worded := bare.turnList(), whole.turnList()
-	first := h.common.firstOwnTurn(turns)
+	requests := bare.requests()
+	first := slices.IndexFunc(turns, func(t turn) bool { return t.prompt != 0 && h.continued[t.question()] < 2 })
 	for i, t := range turns {
 		if t.prompt == 0 && t.system == 0 {
 			continue
 		}
 		// Another dataset may have the fixed text in its rows.
 		questions := slices.Compact([]content{t.question(), {worded[i].question().words, t.system}})
-		id.trained = append(id.trained, questions...)
+		inputs := h.frames.inputs(t, requests[i])
+		id.trained = slices.Concat(id.trained, questions, inputs)
 		if i == first || i == len(turns)-1 {
 			id.scored = append(id.scored, questions...)
+		}
+		if i == first { // later requests depend on the chat so far
+			id.scored = append(id.scored, inputs...)
 		}
 	}
 	if key, ok := h.common.keyOf(turns); ok {

@@ -37,8 +37,9 @@ type Episode struct {
 	// Observation is the text from the environment's reset. Training encodes it as plain text, like the results.
 	Observation string `json:"observation,omitempty"`
 	// ModelCalls counts the calls of an episode function. Branches has the messages of each of its conversations.
-	ModelCalls int               `json:"model_calls,omitempty"`
-	Branches   []json.RawMessage `json:"branches,omitempty"`
+	ModelCalls   int               `json:"model_calls,omitempty"`
+	Branches     []json.RawMessage `json:"branches,omitempty"`
+	RewardDigest string            `json:"reward_digest,omitempty"` // of the functions' code, arguments and weights
 	// Reward is the weighted sum of Rewards, which lacks the functions that returned None. It is nil if all did.
 	Reward  *float64           `json:"reward,omitempty"`
 	Rewards map[string]float64 `json:"rewards,omitempty"`

@@ -53,7 +53,7 @@ func (l Loss) Print(log func(string, ...any)) {
 		log("95%% CI: %.4f to %.4f nats a token, %.3f to %.3f bits per byte", i[0], i[1], bits*i[0], bits*i[1])
 	}
 	if r := l.Rewards; r.Pairs > 0 {
-		ranked := stats.Wilson(int(math.Round(r.Accuracy*float64(r.Pairs))), r.Pairs)
+		ranked := stats.WilsonOfShare(r.Accuracy, r.Pairs)
 		log("that is of the chosen answers, which are the more likely in %.1f%% of %d pairs (95%% CI %.1f to %.1f; logps/chosen %.3f, logps/rejected %.3f)",
 			100*r.Accuracy, r.Pairs, 100*ranked[0], 100*ranked[1], r.ChosenLogProb, r.RejectedLogProb)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/decode"
+	"github.com/gofsdp/gofsdp/internal/record"
 )
 
 // Default limits on new tokens. The long one leaves room for reasoning.
@@ -157,7 +158,8 @@ type rowReply struct {
 	Error        string   `json:"error,omitempty"`
 	LogProb      *float32 `json:"logprob"` // nil with Error
 	*Episode
-	Row json.RawMessage `json:"row"`
+	record.ReplySource `json:"origin,omitzero"`
+	Row                json.RawMessage `json:"row"`
 }
 
 // encodeReply returns a row's line of JSON.
@@ -165,6 +167,9 @@ func encodeReply(q data.Question, r Reply) ([]byte, error) {
 	reply := rowReply{
 		Where: q.Where, Prompt: q.Prompt, Expected: cmp.Or(q.ToolCalls, q.Answer),
 		Reply: r.Text, Tokens: r.Tokens, FinishReason: r.FinishReason, Episode: r.Episode,
+	}
+	if r.Episode != nil && r.Episode.RewardDigest != "" { // diff pairs the scored lines
+		reply.ReplySource = q.Source()
 	}
 	if r.Err != nil {
 		reply.Error = r.Err.Error()

@@ -20,8 +20,8 @@ func (j Job) applyHistory(ctx context.Context, in trained.Input) error {
 		return nil
 	}
 	h := in.Trained.History(ctx)
-	if !h.Prompts.IsEmpty() {
-		in.Rows.Seen = &data.SeenFilter{History: h.Prompts, Keep: in.ForLoss || in.Rows.Allows(data.AllowLeakedRows)}
+	if allowed := in.Rows.Allows(data.AllowLeakedRows); !h.Prompts.IsEmpty() || h.Missing && !allowed {
+		in.Rows.Seen = &data.SeenFilter{History: h.Prompts, Keep: in.ForLoss || allowed, Missing: h.Missing && !allowed}
 	}
 	return j.checkMissingHistory(h.Missing)
 }

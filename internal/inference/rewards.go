@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/record"
+	"github.com/gofsdp/gofsdp/internal/rl/pydeps"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/internal/trained"
 )
@@ -33,15 +34,10 @@ type meanReward struct {
 	Interval *[2]float64 `json:"interval"` // 95%; null for fewer than two scores
 }
 
-// newMeanReward uses Wilson's interval if all scores are 0 or 1, since Student's is empty if they are equal.
 func newMeanReward(scores []float64) meanReward {
 	scores = slices.DeleteFunc(slices.Clone(scores), math.IsNaN)
 	n := len(scores)
-	mean, interval := stats.MeanInterval(scores)
-	if !slices.ContainsFunc(scores, func(x float64) bool { return x != 0 && x != 1 }) {
-		ones := math.Round(mean * float64(n))
-		mean, interval = ones/float64(n), stats.Wilson(int(ones), n)
-	}
+	mean, interval := stats.ScoreInterval(scores)
 	if n < 2 {
 		return meanReward{n, finite(mean), nil}
 	}
@@ -67,7 +63,12 @@ func (j Job) prepareRewards(ctx context.Context, in trained.Input, sendReply fun
 	var replies []Output // a failed attempt sends none
 	var scores RewardScores
 	in.Task.MaxNewTokens = cmp.Or(in.Task.MaxNewTokens, LongTokens)
+	g := j.Model.GRPO
+	code, _ := pydeps.Digest(reward.Entries(g.Rewards, g.Tools, g.EnvironmentFactory, g.Episode), g.RewardFiles) // PrepareRewards reports it
 	pass, err := j.Model.PrepareRewards(ctx, *in.Task, *in.Rows, j.Sharing, func(q data.Question, r Reply) error {
+		if r.Episode != nil {
+			r.Episode.RewardDigest = record.Hash(fmt.Append(nil, code, g.RewardArguments, g.RewardWeights))
+		}
 		line, err := encodeReply(q, r)
 		replies = append(replies, Output{Row: r.Row, Reply: line})
 		return err

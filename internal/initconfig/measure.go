@@ -73,9 +73,6 @@ func (ms *measurer) describe(ctx context.Context) {
 		ms.describePrompts()
 		return
 	}
-	if r.Scratch == "" {
-		ms.chooseTask(ctx, r.Settings, d, ms.HasExamples() && !d.Train.HasPairs())
-	}
 	sampled := ms.cfg
 	sampled.Data = r.Settings
 	if !ms.fixed["train.sample.held_out"] {

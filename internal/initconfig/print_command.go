@@ -1,46 +1,75 @@
 package initconfig
 
 import (
+	"fmt"
+	"strconv"
 	"strings"
 	"unicode"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/redact"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
-// commandComment returns comment lines with the command that wrote a configuration, without credentials. args follow "gofsdp".
+var (
+	assignment   = lazyregexp.New(`^([-+]*[A-Za-z_][\w.-]*)=((?s).*)$`)
+	jsonField    = lazyregexp.New(`["']([\w.-]+)["']\s*:\s*["']([^"']*)`) // also in Python's syntax
+	variableName = lazyregexp.New(`^[A-Z_][A-Z0-9_]*$`)
+	smallNumbers = lazyregexp.New(`^(\d{1,5}(,\d{1,2})*)?$`) // such as a port, or a list of GPUs
+)
+
+// commandComment returns a comment line with the command that wrote a configuration. args follow "gofsdp".
+// A value that may be a secret becomes a shell variable, without which the pasted command does not run.
 func commandComment(args []string) string {
 	if len(args) == 0 {
 		return ""
 	}
-	words := []string{"gofsdp"}
+	words, isTrainers := []string{"gofsdp"}, false
 	for i, arg := range args {
-		name, value, assigns := strings.Cut(arg, "=")
-		switch {
-		case i > 0 && isFlagOfCredential(args[i-1], arg):
-			arg = redact.Mark
-		case assigns && redact.IsCredential(variableName(name), value):
-			arg = name + "=" + redact.Variable(variableName(name), value)
+		name, prefix, value := "", "", arg
+		if m := assignment.FindStringSubmatch(arg); m != nil {
+			name, prefix, value = m[1], m[1]+"=", m[2]
+		} else if i > 0 && strings.HasPrefix(args[i-1], "-") && !strings.Contains(args[i-1], "=") && !strings.HasPrefix(arg, "--") {
+			name = args[i-1]
 		}
-		words = append(words, redact.Text(arg))
+		// init's own flags take no secrets, and their text is in the configuration too.
+		if redact.HasCredential(value) || isTrainers && mayBeSecret(name, value) {
+			words = append(words, fmt.Sprintf(`%s"${%s:?}"`, prefix, variableFor(name)))
+		} else {
+			words = append(words, commentWord(arg))
+		}
+		isTrainers = isTrainers || arg == "--"
 	}
-	// YAML would end a comment at any other line break, and refuses control characters.
-	command := strings.Map(func(r rune) rune {
-		if r != '\n' && r != '\t' && !unicode.IsGraphic(r) {
-			return unicode.ReplacementChar
+	return "#   " + strings.Join(words, " ") + "\n"
+}
+
+// mayBeSecret is true for the text of every environment variable, since its name need not tell.
+func mayBeSecret(name, value string) bool {
+	if variableName.MatchString(name) {
+		return !smallNumbers.MatchString(value)
+	}
+	for _, field := range jsonField.FindAllStringSubmatch(value, -1) {
+		if mayBeSecret(strings.ToLower(field[1]), field[2]) {
+			return true
 		}
-		return r
-	}, text.ShellJoin(words...))
-	return "#   " + strings.ReplaceAll(command, "\n", "\n#") + "\n"
+	}
+	return redact.Text(value) != value || name != "" && redact.Variable(variableFor(name), value) != value
 }
 
-func isFlagOfCredential(flag, value string) bool {
-	return strings.HasPrefix(flag, "-") && !strings.Contains(flag, "=") && !strings.HasPrefix(value, "--") &&
-		redact.Variable(variableName(flag), value) == redact.Mark
+// variableFor returns a flag or a dotted key in the form of an environment variable.
+func variableFor(name string) string {
+	name = strings.TrimLeft(name[strings.LastIndex(name, ".")+1:], "-+")
+	if name = strings.ToUpper(strings.ReplaceAll(name, "-", "_")); !variableName.MatchString(name) {
+		return "SECRET"
+	}
+	return name
 }
 
-// variableName returns a flag or a dotted key in the form of an environment variable.
-func variableName(name string) string {
-	name = name[strings.LastIndex(name, ".")+1:]
-	return strings.ToUpper(strings.ReplaceAll(strings.TrimLeft(name, "-+"), "-", "_"))
+// commentWord escapes line breaks and control characters, which a YAML comment cannot hold.
+func commentWord(arg string) string {
+	if !strings.ContainsFunc(arg, func(r rune) bool { return !unicode.IsGraphic(r) || r == unicode.ReplacementChar }) {
+		return text.ShellJoin(arg)
+	}
+	quoted := strconv.Quote(arg)
+	return "$'" + strings.ReplaceAll(quoted[1:len(quoted)-1], "'", `\'`) + "'"
 }

@@ -1,6 +1,8 @@
 package initconfig
 
 import (
+	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -8,15 +10,25 @@ import (
 func TestCommandCommentHasNoCredentials(t *testing.T) {
 	const secret = "s3cr3t-Value-0123"
 	got := commandComment([]string{
-		"init", "run.yaml", "--instruction", "Sort.\rmodel: x\nNow.", "--set", "train.sample.tokens=64", "--data", "https://me:" + secret + "@example.com/a",
-		"--", "WANDB_API_KEY=" + secret, "python", "train.py", "--hub_token", secret, "--hf-token=" + secret, "trainer.password=" + secret, "--max_new_tokens", "9",
+		"init", "run.yaml", "--data", "https://me:" + secret + "@example.com/a", "--", "GITHUB_PAT=" + secret, "CUDA_VISIBLE_DEVICES=0,1,2",
+		"python", "train.py", "--hub_token", secret, "--hf-token=" + secret, "trainer.password=" + secret,
+		"--model_kwargs", `{"token": "` + secret + `"}`, "--max_new_tokens", "9", "--model", "./base",
 	})
-	if strings.Contains(got, secret) || strings.Contains(got, "\r") || strings.Count(got, "\n") != strings.Count(got, "#") {
+	if strings.Contains(got, secret) {
 		t.Errorf("got %q", got)
 	}
-	for _, part := range []string{"gofsdp init run.yaml --instruction 'Sort.", "train.sample.tokens=64", "--max_new_tokens 9"} {
+	for _, part := range []string{`GITHUB_PAT="${GITHUB_PAT:?}" CUDA_VISIBLE_DEVICES=0,1,2`, `--hub_token "${HUB_TOKEN:?}"`, "9 --model ./base"} {
 		if !strings.Contains(got, part) {
 			t.Errorf("%q lacks %q", got, part)
 		}
+	}
+}
+
+func TestCommandCommentCanBePasted(t *testing.T) {
+	args := []string{"init", "--instruction", "key=value pairs; see https://example.com/a?page=2", "--set", "data.system=It's \"$HOME\"\\n\r\n*", ""}
+	comment := commandComment(args)
+	out, err := exec.CommandContext(t.Context(), "bash", "-c", `gofsdp() { printf '%s\0' "$@"; }; `+comment[1:]).Output()
+	if got := strings.Split(string(out), "\x00"); err != nil || !slices.Equal(got[:len(got)-1], args) || strings.Count(comment, "\n") != 1 {
+		t.Errorf("%q gives %q, %v", comment, got, err)
 	}
 }

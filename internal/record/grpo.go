@@ -25,6 +25,8 @@ type GRPO struct {
 	After    *HeldOutReward `json:"after,omitempty"`
 	Exported *HeldOutReward `json:"exported,omitempty"`
 
+	Trend RewardTrend `json:"trend,omitzero"`
+
 	Warnings []RewardWarning `json:"warnings,omitempty"`
 	Varied   []string        `json:"varied,omitempty"` // the functions that have given two different scores in training
 }
@@ -60,4 +62,30 @@ type RewardWarning struct {
 	Function string `json:"function,omitempty"` // one of GRPO.Rewards
 	Step     int    `json:"step"`
 	Message  string `json:"message"` // with the remedy; its wording may change
+}
+
+// RewardTrend has the training rewards with which a run began and, if its groups now tie, with which it has ended.
+type RewardTrend struct {
+	FirstGroups int     `json:"first_groups"` // in the first step
+	First       float64 `json:"first"`
+	FirstStd    float64 `json:"first_std"`
+	// TiedGroups counts the groups of the latest steps in which nearly all tied. TiedSum is the sum of their mean rewards.
+	TiedGroups int     `json:"tied_groups,omitempty"`
+	TiedSum    float64 `json:"tied_sum,omitempty"`
+}
+
+// Add includes a step of that many groups.
+func (t *RewardTrend) Add(groups int, m Metrics) {
+	const minTied = 0.9
+	reward, scored := m["reward"]
+	switch {
+	case !scored:
+	case t.FirstGroups == 0:
+		t.FirstGroups, t.First, t.FirstStd = groups, reward, m["reward_std"]
+	case m["frac_reward_zero_std"] >= minTied:
+		t.TiedGroups += groups
+		t.TiedSum += float64(groups) * reward
+	default:
+		t.TiedGroups, t.TiedSum = 0, 0
+	}
 }

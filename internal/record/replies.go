@@ -27,7 +27,17 @@ type ScoredReply struct {
 
 	Question string `json:"question,omitempty"` // the user's text in Prompt, unless that is all of it
 	Grade
-	Summary *RepliesSummary `json:"summary,omitempty"` // only in the first line
+	ReplySource `json:"origin,omitzero"`
+	Summary     *RepliesSummary `json:"summary,omitempty"` // only in the first line
+}
+
+// ReplySource identifies the row of a reply. It is zero up to v0.13.
+type ReplySource struct {
+	RowDigest      string   `json:"row_digest,omitempty"`      // of all columns
+	ImageDigest    string   `json:"image_digest,omitempty"`    // of the contents of Images
+	Images         []string `json:"images,omitempty"`          // the names of the prompt's images and videos
+	Trained        bool     `json:"trained,omitempty"`         // the model's history has the row
+	HistoryMissing bool     `json:"history_missing,omitempty"` // it is not known whether the model was trained on the row
 }
 
 // RepliesSummary is the headline score of a file of replies, which its lines alone would not give.
@@ -38,6 +48,7 @@ type RepliesSummary struct {
 	Baseline      float64       `json:"baseline"`
 	BaselineReply BaselineReply `json:"baseline_reply,omitempty"`
 	ScorerVersion int           `json:"scorer_version,omitempty"`
+	AnswerRule    string        `json:"answer_rule,omitempty"` // what extracts the answers, if anything
 	// Examples and Correct tell whether the file still has all its lines.
 	Examples int `json:"examples"`
 	Correct  int `json:"correct_examples"`

@@ -139,6 +139,9 @@ type Data struct {
 	TaskRows          int `json:"task_rows,omitempty"`            // in the task's files, or held out for it; before sampling
 	LeakedTaskRows    int `json:"leaked_task_rows,omitempty"`     // those whose prompt occurs in training
 
+	// HistoryDigest tells the run's history.bin from that of another run.
+	HistoryDigest string `json:"history_digest,omitempty"`
+
 	History *History     `json:"history,omitempty"` // nil without an earlier stage
 	Sources []DataSource `json:"sources,omitempty"` // of data.sources
 }

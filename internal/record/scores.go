@@ -113,8 +113,9 @@ type BoxScore struct {
 
 // RepeatedReply is a reply that a model gave to Count examples.
 type RepeatedReply struct {
-	Text  string `json:"text"`
-	Count int    `json:"count"`
+	Text   string `json:"text"`
+	Count  int    `json:"count"`
+	CutOff bool   `json:"cut_off,omitempty"` // only their beginnings are known to be equal
 }
 
 // LabelScore describes a task whose answers are a small set of labels.

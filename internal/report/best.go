@@ -36,7 +36,8 @@ func (r *run) bestStepNote() string {
 	}
 	switch {
 	case r.exportedBest():
-		return fmt.Sprintf(" The held-out %s after step %d, so that step of %d was exported; a step chosen on held-out data looks slightly better there than it is.", worsened, r.BestStep, r.steps())
+		return fmt.Sprintf(" The held-out %s after step %d of %d, so step %[2]d was exported; "+
+			"a step chosen on held-out data looks slightly better there than it is.", worsened, r.BestStep, r.steps())
 	case r.lossRose():
 		return fmt.Sprintf(" The held-out %s after step %d, but step %d was exported.", worsened, r.BestStep, r.steps())
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	lossesDiffer  = "Losses are not comparable: the data, its split or its tokenization differs."
+	lossesDiffer  = "Losses are not comparable: the data, its split, its tokenization or its packing differs."
 	rewardsDiffer = "Rewards are not comparable: the prompts, the reward functions, their weights or the length limit differ."
 	tasksDiffer   = "Task scores are not comparable: the examples or their tokenization differ."
 )

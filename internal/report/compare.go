@@ -50,6 +50,9 @@ func Compare(reports []*Report, defaults Defaults) *Comparison {
 	c := &Comparison{Inputs: []InputValues{}, Warnings: []string{}, reports: reports}
 	for i, e := range list {
 		c.Runs = append(c.Runs, ComparedRun{Entry: e})
+		for _, note := range reports[i].run.fileNotes {
+			c.Warnings = append(c.Warnings, e.Name+": "+note)
+		}
 		if f := reports[i].Failures; f != nil && len(f.Kinds) > 0 && f.Kinds[0].After > 0 {
 			c.Runs[i].Failure = f.Kinds[0].Kind
 		}
@@ -105,15 +108,29 @@ func (c *Comparison) rankable() (scored []int, obstacle string) {
 		}
 	}
 	if len(metrics) < 2 {
-		return nil, "fewer than two have a score that can be ranked"
+		var reasons []string
+		for _, r := range c.Runs {
+			if r.Warning != "" {
+				reasons = append(reasons, r.Name+" is left out for its warning below")
+			} else if r.Score == nil {
+				reasons = append(reasons, r.Name+" has no score")
+			}
+		}
+		return nil, strings.Join(reasons[:min(len(reasons), 3)], ", and ")
 	}
 	common := slices.MaxFunc(metrics, func(a, b string) int { return len(byMetric[a]) - len(byMetric[b]) })
 	if scored = byMetric[common]; len(scored) < 2 {
 		return nil, fmt.Sprintf("they have different scores: %s and %s", metrics[0], metrics[1])
 	}
 	for _, i := range scored {
-		if c.reports[i].run.scorerVersion() != c.reports[scored[0]].run.scorerVersion() {
+		a, b := c.reports[scored[0]].run, c.reports[i].run
+		sameRewards := slices.Equal(a.GRPO.Rewards, b.GRPO.Rewards) && a.GRPO.Fingerprint == b.GRPO.Fingerprint
+		if a.scorerVersion() != b.scorerVersion() {
 			return nil, "the scorer was corrected between them. To compare them, score each again with gofsdp eval --task --replies"
+		} else if common == score.MeanReward && !sameRewards {
+			return nil, "they have different rewards, or different code or settings for them"
+		} else if a.answerRule != b.answerRule {
+			return nil, "their answers were extracted by different rules. To compare them, give gofsdp eval one --answer-marker for all"
 		}
 	}
 	if others := len(metrics) - len(scored); others > 0 {
@@ -124,39 +141,47 @@ func (c *Comparison) rankable() (scored []int, obstacle string) {
 
 // rank orders the runs that have a score, and pairs them with the best.
 func (c *Comparison) rank() {
-	const taskKey, noBest = "train.task.path", "No run is named the best, because %s."
+	const noBest = "No run is named the best, because %s."
 	scored, obstacle := c.rankable()
 	if scored == nil {
 		c.Summary = fmt.Sprintf(noBest, obstacle)
 		return
 	}
-	first := c.reports[scored[0]].run
-	sameRows, sameFile := true, cmp.Or(first.config[taskKey], "[]") != "[]"
+	sameRows := true
 	var tasks [][]TaskRow
 	for _, i := range scored {
-		run := c.reports[i].run
-		tasks = append(tasks, run.taskRows)
+		tasks = append(tasks, c.reports[i].run.taskRows)
 		sameRows = sameRows && c.Runs[i].scoreFingerprint() == c.Runs[scored[0]].scoreFingerprint()
-		sameFile = sameFile && run.config[taskKey] == first.config[taskKey] && run.Data.TaskRows == first.Data.TaskRows
 	}
 	rows := map[int]pairedRows{}
-	if shared := pairRows(tasks, sameFile); len(shared[0]) >= minPairedRows {
+	shared, coversAll := pairRows(tasks, sameRows)
+	switch {
+	case len(shared[0]) >= minPairedRows:
 		c.PairedRows = len(shared[0])
 		for k, i := range scored {
 			rows[i] = shared[k]
 		}
-	} else if !sameRows {
-		c.Summary = fmt.Sprintf(noBest, "they have scored different rows. To compare them, give all runs one file as "+taskKey)
+	case sameRows || coversAll:
+	case c.Runs[scored[0]].Score.Metric == score.Loss:
+		c.Summary = fmt.Sprintf(noBest, "their held-out data, or its tokens or packing, differ. To compare them, run gofsdp eval on one file")
+		return
+	case c.hasInputs():
+		c.Summary = fmt.Sprintf(noBest, "they have scored different rows. To compare them, give all runs one file as train.task.path")
+		return
+	default:
+		c.Summary = fmt.Sprintf(noBest, "they have scored different rows. To compare them, run gofsdp eval on one test file")
 		return
 	}
-	coversAll := !slices.ContainsFunc(tasks, func(task []TaskRow) bool { return len(task) > c.PairedRows })
-	if !sameRows && !coversAll {
+	onShared := !sameRows && !coversAll
+	if onShared {
 		c.Warnings = append(c.Warnings, fmt.Sprintf("The runs have scored different rows, so they are ranked on the %s that they share. "+
 			"Each score in the table covers all rows of its run.", text.Count(c.PairedRows, "row")))
+	} else if 0 < c.PairedRows && c.PairedRows < len(tasks[0]) {
+		c.Warnings = append(c.Warnings, "Rows repeat. The scores count each copy, and the paired differences each row once.")
 	}
 	from, to := scored[0], scored[1]
 	slices.SortStableFunc(scored, func(a, b int) int {
-		if !sameRows && !coversAll {
+		if onShared {
 			return cmp.Compare(rows[b].total(), rows[a].total())
 		} else if c.Runs[a].Score.Metric == score.Loss {
 			a, b = b, a
@@ -178,6 +203,9 @@ func (c *Comparison) rank() {
 	}
 	c.Best = best.Name
 	c.summarize(scored)
+	if onShared {
+		c.Summary = fmt.Sprintf("%s, on the %s that they share.", strings.TrimSuffix(c.Summary, "."), text.Count(c.PairedRows, "row"))
+	}
 	if s := best.Score; s.Baseline != nil && s.Value <= *s.Baseline {
 		c.Warnings = append(c.Warnings, "Even the best run does not beat the baseline.")
 	}
@@ -196,7 +224,6 @@ func (c *Comparison) standing(best, run int) string {
 	case p != nil:
 		isWorse = p.Interval[1] < 0
 	case a.Metric == score.Loss: // it has no interval
-		isWorse = a.Value < b.Value*(1-verdict.MinLossDrop)
 	default:
 		isWorse = c.reports[run].run.scoreInterval()[1] < c.reports[best].run.scoreInterval()[0]
 	}
@@ -234,10 +261,10 @@ func (c *Comparison) summarize(ranked []int) {
 	switch {
 	case names[tie] != nil:
 		c.Summary = fmt.Sprintf("A tie: %s has the same score as %s.", c.Best, list(names[tie]))
+	case c.Runs[ranked[0]].Score.Metric == score.Loss:
+		c.Summary = c.Best + " has the lowest held-out loss, but may not be clearly better: only gofsdp eval gives a loss an interval."
 	case names[unclear] != nil:
 		c.Summary = fmt.Sprintf("%s has the best score, but is not clearly better than %s.", c.Best, list(names[unclear]))
-	case c.Runs[ranked[0]].Score.Metric == score.Loss:
-		c.Clear, c.Summary = true, fmt.Sprintf("%s has the lowest held-out loss, by over %.0f%%.", c.Best, 100*verdict.MinLossDrop)
 	default:
 		c.Clear, c.Summary = true, fmt.Sprintf("The best is %s, which is clearly better than %s.", c.Best, list(names[worse]))
 	}
@@ -264,11 +291,17 @@ func (c *Comparison) againstBest(r ComparedRun) string {
 	case r.Rank == 1 && c.Clear:
 		return "best"
 	case r.Rank == 1:
-		return "first, not clearly"
+		return "ranked first"
 	}
 	order := c.order()
 	standing, p := c.standing(order[0], order[r.Rank-1]), r.Paired
-	if p == nil {
+	if p == nil && standing != tie {
+		best := c.Runs[order[0]].Score
+		if best.Metric == score.Loss {
+			standing = "no interval"
+		}
+		return fmt.Sprintf("%+.4g, %s", r.Score.Value-best.Value, standing)
+	} else if p == nil {
 		return standing
 	}
 	signed := func(x float64) string {

@@ -52,45 +52,46 @@ func (rows pairedRows) total() (sum float64) {
 	return sum
 }
 
-type rowKey func(TaskRow) [2]string
+type rowKey func(TaskRow) [3]string
 
-// pairRows returns each task's replies to the rows that all have. A row that a task repeats counts once.
-// sameFile says that all tasks are from one file, whose rows they may have formatted differently.
-func pairRows(tasks [][]TaskRow, sameFile bool) []pairedRows {
-	key := func(r TaskRow) [2]string { return [2]string{cmp.Or(r.Question, r.Prompt), r.Expected} }
-	if isAmbiguous(tasks[0], key) { // as if only their images differ
-		key = func(r TaskRow) [2]string { return [2]string{r.Where + cmp.Or(r.Question, r.Prompt), r.Expected} }
+// pairRows returns each task's replies to the rows that all have, by the key that pairs the most. A row that a task
+// repeats counts once. coversAll says that no task has other rows. sameTask says that all had the same examples.
+func pairRows(tasks [][]TaskRow, sameTask bool) (shared []pairedRows, coversAll bool) {
+	keys := []rowKey{
+		func(r TaskRow) [3]string { return [3]string{cmp.Or(r.Question, r.Prompt), r.Expected, r.ImageDigest} },
+		func(r TaskRow) [3]string { return [3]string{r.Prompt, r.Expected, r.ImageDigest} },
 	}
-	shared := pairByKey(tasks, key)
-	if len(shared[0]) < minPairedRows && (sameFile || placesAgree(tasks)) { // as if the instruction or the format of the answers differs
-		return pairByKey(tasks, func(r TaskRow) [2]string { return [2]string{r.Where} })
+	if !slices.ContainsFunc(tasks, func(rows []TaskRow) bool { return len(rows) == 0 || rows[0].RowDigest == "" }) {
+		keys = append(keys, func(r TaskRow) [3]string { return [3]string{r.RowDigest, r.ImageDigest} }) // for other templates
 	}
-	return shared
-}
-
-// placesAgree reports whether a file and line has the same expected answer in all tasks.
-func placesAgree(tasks [][]TaskRow) bool {
-	expected := map[string]string{}
-	for _, rows := range tasks {
-		for _, row := range rows {
-			if other, ok := expected[row.Where]; ok && other != row.Expected {
-				return false
-			}
-			expected[row.Where] = row.Expected
+	if sameTask { // older runs have no digest of the images
+		keys = append(keys, func(r TaskRow) [3]string { return [3]string{r.Where, r.Prompt, r.Expected} })
+	}
+	shared = make([]pairedRows, len(tasks))
+	for _, key := range keys {
+		if coversAll || slices.ContainsFunc(tasks, func(rows []TaskRow) bool { return isAmbiguous(rows, key) }) {
+			continue
+		}
+		if rows, distinct := pairByKey(tasks, key); len(rows[0]) > len(shared[0]) {
+			shared, coversAll = rows, len(rows[0]) == distinct
 		}
 	}
-	return true
+	return shared, coversAll
 }
 
-func pairByKey(tasks [][]TaskRow, key rowKey) []pairedRows {
-	byRow := map[[2]string][]*record.ScoredReply{}
+// pairByKey also counts the distinct keys of all tasks.
+func pairByKey(tasks [][]TaskRow, key rowKey) (_ []pairedRows, distinct int) {
+	byRow := map[[3]string][]*record.ScoredReply{}
 	for i, rows := range tasks {
 		for n, row := range rows {
 			if k := key(row); len(byRow[k]) == i {
 				byRow[k] = append(byRow[k], &rows[n].ScoredReply)
+			} else if byRow[k] == nil {
+				byRow[k] = nil // an earlier task lacks the row
 			}
 		}
 	}
+	distinct = len(byRow)
 	shared := make([]pairedRows, len(tasks))
 	for _, row := range tasks[0] {
 		if replies := byRow[key(row)]; len(replies) == len(tasks) {
@@ -100,14 +101,15 @@ func pairByKey(tasks [][]TaskRow, key rowKey) []pairedRows {
 		}
 		delete(byRow, key(row))
 	}
-	return shared
+	return shared, distinct
 }
 
-// isAmbiguous reports whether rows with one key have different replies, so that the key misses a part of their input.
+// isAmbiguous reports whether a key misses a part of the input: rows with one key have different prompts or, if their images are
+// not recorded, different replies.
 func isAmbiguous(rows []TaskRow, key rowKey) bool {
-	seen := map[[2]string]*TaskRow{}
+	seen := map[[3]string]*TaskRow{}
 	for i, row := range rows {
-		if other := seen[key(row)]; other != nil && (other.Reply != row.Reply || other.Prompt != row.Prompt) {
+		if other := seen[key(row)]; other != nil && (other.Prompt != row.Prompt || row.RowDigest == "" && other.Reply != row.Reply) {
 			return true
 		}
 		seen[key(row)] = &rows[i]

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -21,6 +22,7 @@ func labelReplies(rows, first, end int) (replies []record.ScoredReply) {
 		r := record.ScoredReply{
 			Where: fmt.Sprint("test.jsonl:", i+1), Prompt: fmt.Sprint("question ", i), Expected: "the lamp is on the shelf",
 			Answer: "a lamp is on the floor", Grade: record.Grade{Failure: []string{"wrong label", "unknown label"}[i%2]},
+			ReplySource: record.ReplySource{RowDigest: fmt.Sprint(i)},
 		}
 		if first <= i && i < end {
 			r.Answer, r.Correct, r.Grade = r.Expected, true, record.Grade{Score: 1}
@@ -92,7 +94,8 @@ func TestComparisonIsEqualInEveryFormat(t *testing.T) {
 					c.changes[i] = func(*fixture) {}
 				}
 			}
-			all := compareAll(scoredRun(t, "a", labelReplies(100, 0, 50), c.changes[0]), scoredRun(t, "b", labelReplies(100, c.first, c.end), c.changes[1]))
+			a := scoredRun(t, "a", labelReplies(100, 0, 50), c.changes[0])
+			all := compareAll(a, scoredRun(t, "b", labelReplies(100, c.first, c.end), c.changes[1]))
 			page, err := all.html()
 			must(t, err)
 			for _, out := range []string{string(page), printed(t, all.Document(), "text"), printed(t, all.Document(), "markdown")} {
@@ -101,15 +104,69 @@ func TestComparisonIsEqualInEveryFormat(t *testing.T) {
 			var decoded struct{ Scores Comparison }
 			must(t, json.Unmarshal([]byte(printed(t, all.Document(), "json")), &decoded))
 			got := decoded.Scores
-			if got.Clear != c.clear || got.Summary != all.Summary || len(got.Rows.BetterRows) != c.end-50 || len(got.Rows.WorseRows) != c.first {
+			hasRows := len(got.Rows.BetterRows) == c.end-50 && len(got.Rows.WorseRows) == c.first
+			if got.Clear != c.clear || got.Summary != all.Summary || !hasRows {
 				t.Errorf("the JSON has %+v", got)
 			}
 		})
 	}
 }
 
+func TestRowsArePairedByTheirContent(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(i int, r *record.ScoredReply)
+		paired int
+	}{
+		"other lines":       {func(i int, r *record.ScoredReply) { r.Where = fmt.Sprint("../test.jsonl:", 99-i) }, 20},
+		"other instruction": {func(_ int, r *record.ScoredReply) { r.Prompt = "Label: " + r.Prompt }, 20},
+		"other column":      {func(_ int, r *record.ScoredReply) { r.RowDigest += "+" }, 20},
+		"other questions":   {func(_ int, r *record.ScoredReply) { r.Prompt, r.RowDigest = r.Prompt+"?", r.RowDigest+"?" }, 0},
+		"other images":      {func(_ int, r *record.ScoredReply) { r.ImageDigest = "b" }, 0},
+	} {
+		a, b := labelReplies(20, 0, 5), labelReplies(20, 0, 20)
+		for i := range b {
+			c.change(i, &b[i])
+		}
+		all := compareAll(scoredRun(t, "a", a), scoredRun(t, "b", b, otherTask))
+		if all.PairedRows != c.paired || all.Clear != (c.paired > 0) {
+			t.Errorf("%s: %d rows are paired, want %d. %s", name, all.PairedRows, c.paired, all.Summary)
+		}
+	}
+}
+
+func otherTask(f *fixture) { f.Task.Fingerprint = "other" }
+
+func TestRepeatedRowsDoNotReverseTheRanking(t *testing.T) {
+	a, b := labelReplies(13, 1, 13), labelReplies(13, 0, 1)
+	a, b = append(a, slices.Repeat(a[:1], 60)...), append(b, slices.Repeat(b[:1], 60)...)
+	c := compareAll(scoredRun(t, "a", a), scoredRun(t, "b", b, otherTask))
+	wantText(t, printed(t, c, "text"), "b has the best score, but is not clearly better", "Rows repeat.")
+}
+
+func TestRepliesFilesThatCannotBeRanked(t *testing.T) {
+	open := func(line string) *Report {
+		var content []byte
+		for i := range 9 {
+			content = fmt.Appendf(content, `{"prompt": "%d", %s}`+"\n", i, line)
+		}
+		file := filepath.Join(t.TempDir(), "replies.jsonl")
+		must(t, os.WriteFile(file, content, 0o666))
+		r, err := Open(t.Context(), file)
+		must(t, err)
+		return r
+	}
+	trained := open(`"correct": true, "origin": {"trained": true}`)
+	wantText(t, printed(t, trained, "text"), "trained on 9 of the 9")
+	wantText(t, printed(t, compareAll(trained, open(`"correct": false`)).Document(), "text"), "No run is named the best", "trained on 9 of the 9")
+	wantText(t, compareAll(open(`"reward": 1, "rewards": {"f": 1}`), open(`"reward": 0, "rewards": {"g": 0}`)).Summary, "different rewards")
+	wantText(t, compareAll(open(`"reward": 1, "reward_digest": "a"`), open(`"reward": 0, "reward_digest": "b"`)).Summary, "different rewards")
+	wantText(t, compareAll(open(`"correct": true, "origin": {"history_missing": true}`), open(`"correct": false`)).Summary, "No run is named")
+	wantText(t, compareAll(open(`"reward": 1, "rewards": {"answer": 1}`), open(`"correct": false`)).Summary, "clearly better than")
+}
+
 func TestRankingLeavesOutAnotherScore(t *testing.T) {
-	c := compareAll(reportWith(t, func(f *fixture) { f.Task = nil }), scoredRun(t, "a", labelReplies(100, 0, 50)), scoredRun(t, "b", labelReplies(100, 0, 90)))
+	byLoss := reportWith(t, func(f *fixture) { f.Task = nil })
+	c := compareAll(byLoss, scoredRun(t, "a", labelReplies(100, 0, 50)), scoredRun(t, "b", labelReplies(100, 0, 90)))
 	wantText(t, printed(t, c, "text"), "The best is b,", "by accuracy, and leaves out 1 run with another score")
 }
 
@@ -146,7 +203,7 @@ func TestRepliesFiles(t *testing.T) {
 	must(t, err)
 	wantText(t, printed(t, local, "text"), "accuracy of 95.0% on 40 examples")
 	wantText(t, printed(t, compareAll(local, served).Document(), "text"),
-		"local.jsonl, which is clearly better", "0 rows got better, 18 got worse", "served.jsonl: 1 of 41 rows")
+		"local.jsonl, which is clearly better", "0 rows got better, 18 got worse", "Not scored: 1 of 41")
 	for content, want := range map[string]string{`{"prompt": "a", "completion": "b"}`: "no scored reply", "{}\nname,value": "line 2 is malformed"} {
 		_, err := open("train.jsonl", []byte(content))
 		wantText(t, fmt.Sprint(err), want, "gofsdp eval")

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -69,7 +70,7 @@ func (t table) print(p *printer) {
 func (c *Comparison) scoreTable() table {
 	t := table{
 		Title:  "Scores",
-		Header: []string{"Run", "Score (95% CI)", "Against the best", "Verdict", "Settings that differ", "Baseline", "Most common failure", "Note"},
+		Header: []string{"Run", "Score (95% CI)", "Against the best", "Verdict on training", "Settings that differ", "Baseline", "Most common failure", "Note"},
 	}
 	if c.PairedRows > 0 {
 		t.Title += ", with the mean difference per row over " + text.Count(c.PairedRows, "paired row")
@@ -84,8 +85,15 @@ func (c *Comparison) scoreTable() table {
 			verdict = append(verdict, "the run "+map[bool]string{true: "failed", false: "is " + string(r.State)}[r.State == record.Failed])
 		}
 		orNone := func(cell string) string { return map[bool]string{false: cell}[cell == "-"] }
+		headline := r.Score
+		if headline != nil && headline.Interval == nil && headline.Metric != score.Loss {
+			if interval := c.reports[i].run.scoreInterval(); !math.IsInf(interval[0], 0) {
+				headline = new(*headline)
+				headline.Interval = &interval
+			}
+		}
 		t.Rows = append(t.Rows, slices.Concat(
-			plain(r.Name, orNone(scoreCell(r.Score)), c.againstBest(r), strings.Join(verdict, "; ")), []score.Spans{c.settingsCell(i)},
+			plain(r.Name, orNone(scoreCell(headline)), c.againstBest(r), strings.Join(verdict, "; ")), []score.Spans{c.settingsCell(i)},
 			plain(orNone(baselineCell(r.Score)), r.Failure, truncate(r.Note, inputExcerpt))))
 	}
 	return t.withoutEmptyColumns()
@@ -157,7 +165,8 @@ func (c *Comparison) inputTable() table {
 				}
 			}
 			if slices.Index(in.Values, value) == i {
-				t.Rows = append(t.Rows, slices.Concat(plain(in.Group, in.Name), []score.Spans{in.excerpt(i, inputExcerpt)}, plain(strings.Join(names, ", "))))
+				row := append(plain(in.Group, in.Name), in.excerpt(i, inputExcerpt))
+				t.Rows = append(t.Rows, append(row, plain(strings.Join(names, ", "))...))
 			}
 		}
 	}
@@ -215,7 +224,7 @@ func (c *Comparison) rowList(limit, excerpt int) *changedRowList {
 			from, to, _ := score.MarkWords(row.From.Answer, row.To.Answer, excerpt)
 			l.Rows = append(l.Rows, changedRowView{
 				Title: fmt.Sprintf("%s: %s → %s", kind, rowScore(metric, row.From), rowScore(metric, row.To)), Kinds: []string{kind},
-				Where: row.To.Where, Prompt: lastCharacters(cmp.Or(row.To.Question, row.To.Prompt), excerpt),
+				Where: row.To.Where, Prompt: promptOf(row.To, excerpt),
 				Expected: truncate(row.To.Expected, excerpt), Replies: [2]namedReply{{changes.From, from}, {changes.To, to}},
 			})
 		}
@@ -225,13 +234,9 @@ func (c *Comparison) rowList(limit, excerpt int) *changedRowList {
 
 // damage describes the runs' files that could not be read whole.
 func (c *Comparison) damage() (problems []string) {
-	for i, r := range c.Runs {
+	for _, r := range c.Runs {
 		for _, problem := range r.Problems {
-			file := r.Name
-			if !c.reports[i].IsRepliesFile() {
-				file += "/" + problem.File
-			}
-			problems = append(problems, file+": "+problem.Error)
+			problems = append(problems, r.Name+"/"+problem.File+": "+problem.Error)
 		}
 	}
 	return problems

@@ -157,6 +157,15 @@ type rowView struct {
 	Regressed, CutOff    bool
 }
 
+// promptOf returns the end of a reply's question, and the names of its images.
+func promptOf(r *record.ScoredReply, limit int) string {
+	prompt := lastCharacters(cmp.Or(r.Question, r.Prompt), limit)
+	if r.Images != nil {
+		prompt += " [" + truncate(strings.Join(r.Images, ", "), limit/2) + "]"
+	}
+	return prompt
+}
+
 // rowScore describes a reply by its value of a metric, and the kind of its failure.
 func rowScore(metric string, reply *record.ScoredReply) string {
 	switch {
@@ -196,7 +205,7 @@ func (r *run) viewOf(row TaskRow, limit int) rowView {
 		return short
 	}
 	v := rowView{
-		Title: rowScore(metric, &row.ScoredReply), Where: row.Where, Prompt: lastCharacters(cmp.Or(row.Question, row.Prompt), limit),
+		Title: rowScore(metric, &row.ScoredReply), Where: row.Where, Prompt: promptOf(&row.ScoredReply, limit),
 		Kinds:   append([]string{}, row.kinds()...),
 		Missing: shorten(row.Missing), Extra: shorten(row.Extra), Regressed: row.Regressed(), CutOff: row.CutOff,
 	}

@@ -52,7 +52,7 @@ func (r *run) entry() Entry {
 		Name: r.name, State: r.state(), Started: r.Started, Model: orZero(r.Model.Source),
 		Steps: r.steps(), Note: r.Note, Problems: r.problems, Score: r.headline(),
 	}
-	if v := verdict.Of(&r.Run); r.ExportedStep > 0 || v.Kind == verdict.Ruined {
+	if v := verdict.Of(&r.Run); r.ExportedStep > 0 || v.Kind == verdict.Ruined || v.Leaked {
 		e.Verdict = &v
 	}
 	if f := r.failure(); f != nil {
@@ -187,8 +187,20 @@ func (l Listing) settingKeys() []string {
 // rewardColumn is the position of the held-out reward, which is shown only if a run has one.
 const rewardColumn = 5
 
+// settingExcerpt shortens a long value to the part in which it differs from that of another run.
+func (l Listing) settingExcerpt(e Entry, key string) string {
+	if len(e.setting(key)) <= settingExcerpt {
+		return e.setting(key)
+	}
+	in := InputValues{Values: []record.Value[string]{record.Known(e.setting(key))}}
+	for _, other := range l {
+		in.Values = append(in.Values, record.Known(other.setting(key)))
+	}
+	return in.excerpt(0, settingExcerpt).String()
+}
+
 // cells returns the entry's row, with a column for each of the settings keys.
-func (e Entry) cells(keys []string, withReward bool) []string {
+func (l Listing) cells(e Entry, keys []string, withReward bool) []string {
 	steps, reward, loss := "-", "-", "-"
 	if e.Steps > 0 {
 		steps = strconv.Itoa(e.Steps)
@@ -205,7 +217,7 @@ func (e Entry) cells(keys []string, withReward bool) []string {
 		row = slices.Insert(row, rewardColumn, reward)
 	}
 	for _, key := range keys {
-		row = append(row, truncate(e.setting(key), 40))
+		row = append(row, l.settingExcerpt(e, key))
 	}
 	return append(row, truncate(e.Note, 100))
 }
@@ -251,11 +263,11 @@ func (l Listing) print(p *printer) {
 	withReward := slices.ContainsFunc(l, func(e Entry) bool { return e.HeldOutReward != nil })
 	var rows, settings, problems [][]string
 	for _, e := range l {
-		rows = append(rows, e.cells(columns, withReward))
+		rows = append(rows, l.cells(e, columns, withReward))
 		var assignments []string
 		for _, key := range listed {
 			if _, ok := e.Settings[key]; ok {
-				assignments = append(assignments, key+"="+truncate(e.setting(key), 40))
+				assignments = append(assignments, key+"="+l.settingExcerpt(e, key))
 			}
 		}
 		if assignments != nil {

@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
@@ -29,7 +30,7 @@ func (r *run) scoreContext() (sentences []string) {
 	if change := r.heldOutChange(); change != "" {
 		sentences = append(sentences, change)
 	}
-	return append(sentences, r.unscoredRows()...)
+	return slices.Concat(sentences, r.fileNotes, r.unscoredRows())
 }
 
 // heldOutChange also describes a run that was stopped before its final evaluation.

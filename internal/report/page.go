@@ -79,6 +79,7 @@ func parseTemplates() (*template.Template, error) {
 		"confidence": score.DescribeConfidence,
 		"curves":     encodeCurves,
 		"json":       encodeJSON,
+		"subject":    func(class string) string { return failureSubjects[class] },
 		"excerpt":    func(s string) string { return truncate(s, pageExcerpt) },
 		"score":      score.Format,
 		"segments":   func(s string) []string { return nameSegment.FindAllString(s, -1) },

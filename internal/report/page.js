@@ -41,7 +41,7 @@ for (const plot of document.querySelectorAll(".plot[data-curves]")) {
   });
 }
 
-for (const list of document.querySelectorAll(".rows")) {
+for (const list of document.querySelectorAll(".rows:has(select)")) {
   const firstRows = 10;
   const rows = [...list.querySelectorAll(".row")];
   const filter = list.querySelector("select");

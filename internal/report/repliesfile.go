@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -33,9 +34,11 @@ func (r *Report) IsRepliesFile() bool { return r.run.fileScore != nil }
 // savedReply is a line of eval --replies, also with --server or --reward.
 type savedReply struct {
 	record.ScoredReply
-	Correct *bool    `json:"correct"`
-	Reward  *float64 `json:"reward"`
-	Error   string   `json:"error"`
+	Correct      *bool               `json:"correct"`
+	Reward       *float64            `json:"reward"`
+	Rewards      map[string]*float64 `json:"rewards"`
+	RewardDigest string              `json:"reward_digest"`
+	Error        string              `json:"error"`
 }
 
 // readRepliesFile returns a run that has only the task of a file.
@@ -51,16 +54,29 @@ func readRepliesFile(ctx context.Context, location string) (*run, error) {
 	r := &run{name: filepath.Base(location), Outcome: record.OutcomeOf(0, "")}
 	var summary *record.RepliesSummary
 	hasRewards := slices.ContainsFunc(lines, func(line savedReply) bool { return line.Reward != nil })
+	functions := map[string]*float64{}
+	for _, line := range lines {
+		maps.Copy(functions, line.Rewards) // a line lacks those that returned None
+	}
+	r.GRPO.Rewards = slices.Sorted(maps.Keys(functions))
 	for _, line := range lines {
 		reply := line.ScoredReply
 		summary, reply.Summary = cmp.Or(summary, reply.Summary), nil
 		switch {
 		case line.Reward != nil:
 			reply.Score, reply.Answer = *line.Reward, reply.Reply
+			r.GRPO.Fingerprint = line.RewardDigest
+			reply.Correct = isAccuracy(r.GRPO.Rewards) && reply.Score > 0
 		case line.Correct == nil || hasRewards: // the request or the environment failed
 			continue
 		default:
 			reply.Correct = *line.Correct
+		}
+		if reply.HistoryMissing {
+			r.Data.History = &record.History{Missing: true}
+		}
+		if reply.Trained {
+			r.Data.LeakedTaskRows++
 		}
 		r.taskRows = append(r.taskRows, TaskRow{ScoredReply: reply})
 	}
@@ -68,13 +84,17 @@ func readRepliesFile(ctx context.Context, location string) (*run, error) {
 		return nil, errors.New("it has no scored reply; write it with gofsdp eval --task --replies")
 	}
 	if n := len(lines) - len(r.taskRows); n > 0 {
-		r.addProblem(r.name, fmt.Errorf("%d of %s got no score", n, text.Count(len(lines), "row")))
+		r.fileNotes = append(r.fileNotes, fmt.Sprintf("Not scored: %d of %s, whose request failed or that got no reward.", n, text.Count(len(lines), "row")))
 	}
 	r.Task = &record.Task{Examples: len(r.taskRows), Fingerprint: record.Hash(content), ScorerVersion: score.Version}
-	r.scoreFile(summary, hasRewards)
+	r.Data.TaskRows = len(r.taskRows)
+	r.scoreFile(summary, hasRewards && !isAccuracy(r.GRPO.Rewards))
 	r.sortTaskRows()
 	return r, nil
 }
+
+// isAccuracy reports whether the only reward is the one that says if an answer is right.
+func isAccuracy(rewards []string) bool { return slices.Equal(rewards, []string{"answer"}) }
 
 // scoreFile takes the score that eval has printed. If the file lacks that or has been edited, the rows give an accuracy or a mean reward.
 func (r *run) scoreFile(s *record.RepliesSummary, hasRewards bool) {
@@ -90,7 +110,7 @@ func (r *run) scoreFile(s *record.RepliesSummary, hasRewards bool) {
 	h := &score.Headline{Metric: score.Accuracy, Value: r.Task.Score.Accuracy, Interval: &r.Task.Score.Interval, On: text.Count(rows, "example")}
 	switch {
 	case hasRewards:
-		mean, interval := stats.MeanInterval(scores)
+		mean, interval := stats.ScoreInterval(scores)
 		h.Metric, h.Value, h.Interval = score.MeanReward, mean, nil
 		if rows > 1 {
 			h.Interval = &interval
@@ -98,8 +118,11 @@ func (r *run) scoreFile(s *record.RepliesSummary, hasRewards bool) {
 	case s != nil && s.Examples == rows && s.Correct == correct:
 		h.Metric, h.Value, h.Interval = s.Metric, s.Value, s.Interval
 		h.Baseline, h.BaselineReply = &s.Baseline, s.BaselineReply
-		r.Task.ScorerVersion = s.ScorerVersion
+		r.Task.ScorerVersion, r.answerRule = s.ScorerVersion, s.AnswerRule
 	default:
+		if r.GRPO.Rewards == nil {
+			r.fileNotes = append(r.fileNotes, "The score is the share of exact answers, because the file has been edited or is from v0.13 or earlier.")
+		}
 		for i := range r.taskRows {
 			r.taskRows[i].Score = map[bool]float64{true: 1}[r.taskRows[i].Correct]
 		}

@@ -39,7 +39,9 @@ type run struct {
 	episodes []record.CompletionGroup // of the first and the last saved step
 	taskRows []TaskRow                // worst first
 
-	fileScore *score.Headline // only of a file of replies
+	fileScore  *score.Headline // only of a file of replies
+	fileNotes  []string        // on the limits of that score
+	answerRule string          // see record.RepliesSummary
 }
 
 // Problem describes a missing or damaged file.
@@ -176,7 +178,11 @@ func flatten(flat map[string]string, prefix string, tree map[string]any) {
 				}
 			}
 			if !entries {
-				flat[prefix+key] = fmt.Sprintf("%q", value)
+				var items []string
+				for _, item := range value {
+					items = append(items, fmt.Sprint(item))
+				}
+				flat[prefix+key] = fmt.Sprintf("%q", items)
 			}
 		default:
 			flat[prefix+key] = fmt.Sprint(value)

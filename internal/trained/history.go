@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/data/history"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
@@ -15,6 +16,9 @@ func (m Model) History(ctx context.Context) train.History {
 		return train.History{Missing: m.Recorded}
 	}
 	content, _ := store.ReadFile(ctx, strings.TrimSuffix(m.ConfigFile, configFile)+history.File) // an unreadable one is missing
+	if m.Data.HistoryDigest != record.Hash(content) {
+		return train.History{Missing: true}
+	}
 	set, err := history.Parse(content)
 	return train.History{Prompts: set, HeldOut: set, Missing: err != nil || m.Data.History != nil && m.Data.History.Missing}
 }

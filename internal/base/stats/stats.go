@@ -7,8 +7,9 @@ import "math"
 const Z95 = 1.959963984540054
 
 // Wilson returns the 95% Wilson score interval of a proportion.
-func Wilson(successes, trials int) [2]float64 {
-	k, n := float64(successes), float64(trials)
+func Wilson(successes, trials int) [2]float64 { return wilson(float64(successes), float64(trials)) }
+
+func wilson(k, n float64) [2]float64 {
 	center := (k + Z95*Z95/2) / (n + Z95*Z95)
 	half := Z95 * math.Sqrt(k*(n-k)/n+Z95*Z95/4) / (n + Z95*Z95)
 	return [2]float64{max(center-half, 0), min(center+half, 1)}
@@ -27,6 +28,21 @@ func T95(df float64) float64 {
 	}
 	const z = Z95
 	return z + (z*z*z+z)/(4*df) + (5*z*z*z*z*z+16*z*z*z+3*z)/(96*df*df)
+}
+
+// WilsonOfShare is Wilson for a share that has the precision of n trials.
+func WilsonOfShare(share float64, n int) [2]float64 { return wilson(share*float64(n), float64(n)) }
+
+// ScoreInterval is MeanInterval, but with Wilson's interval if all scores are 0 or 1, since Student's is empty if they are equal.
+func ScoreInterval(scores []float64) (mean float64, interval [2]float64) {
+	ones := 0
+	for _, x := range scores {
+		if x != 0 && x != 1 {
+			return MeanInterval(scores)
+		}
+		ones += int(x)
+	}
+	return float64(ones) / float64(len(scores)), Wilson(ones, len(scores))
 }
 
 // MeanInterval returns the mean of a sample, and its 95% interval.

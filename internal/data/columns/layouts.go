@@ -54,7 +54,7 @@ var Layouts = []Layout{
 		Name: GeneratedRows, Prompt: "prompt", Answer: "reply", Marks: []string{"finish_reason", "where"},
 		Optional: []string{
 			"expected", "tokens", "logprob", "error", "row",
-			"messages", "tools", "calls", "failed_calls", "malformed", "observation", "reward", "rewards",
+			"messages", "tools", "calls", "failed_calls", "malformed", "observation", "reward", "rewards", "reward_digest", "origin",
 		},
 	},
 	{Name: XLAMRows, Prompt: "query", Answer: "answers", Marks: []string{"tools"}, Optional: chat.OptionalColumns},

@@ -36,7 +36,9 @@ var heifBrands = []string{"avif", "avis", "heic", "heix", "mif1", "msf1"}
 var netpbmHeader = lazyregexp.New(`^P[1-6]\s+(#|\d+\s+\d+\s)`)
 
 // signatureBytes is the length of a file's start that shows its format.
-const signatureBytes = 132
+const signatureBytes = 512
+
+var svgHeader = lazyregexp.New(`(?s)^\x{FEFF}?\s*(<\?xml.*?\?>\s*)?(<!--.*?-->\s*)*<(!DOCTYPE )?svg[\s>]`)
 
 // unreadFormat names the format of an image that no codec reads, or returns "".
 func unreadFormat(file []byte) string {
@@ -53,6 +55,10 @@ func unreadFormat(file []byte) string {
 		return "Photoshop"
 	case hasAt(file, 128, "DICM"):
 		return "DICOM"
+	case svgHeader.MatchString(string(file[:min(len(file), signatureBytes)])):
+		return "SVG"
+	case hasAt(file, 1, "\x00\x02\x00\x00\x00\x00"), hasAt(file, 1, "\x00\x0a\x00\x00\x00\x00"), hasAt(file, 1, "\x00\x03\x00\x00\x00\x00"):
+		return "TGA" // it has no signature; these are the headers of true color, compressed true color and gray
 	case netpbmHeader.MatchString(string(file[:min(len(file), signatureBytes)])):
 		return "Netpbm"
 	}

@@ -118,7 +118,11 @@ const MinRepeated = 3
 
 // DescribeRepetition returns a clause about the reply that a model gave to nearly all of a task's examples.
 func DescribeRepetition(r *record.RepeatedReply, examples int) string {
-	return fmt.Sprintf("%d of %d replies are %q, although the expected answers differ", r.Count, examples, r.Text)
+	verb := "are"
+	if r.CutOff {
+		verb = "begin with"
+	}
+	return fmt.Sprintf("%d of %d replies %s %q, although the expected answers differ", r.Count, examples, verb, r.Text)
 }
 
 // RepeatedSample returns the tuned reply of several samples if all have the same complete one

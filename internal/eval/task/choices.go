@@ -51,7 +51,7 @@ func (t *Task) readChoices() error {
 			return fmt.Errorf("%s: %w", x.Where, err)
 		}
 		if texts != nil {
-			x.Row = ""
+			x.ReplaceRow("")
 		}
 		separator := " "
 		if x.Chat || x.Prompt != strings.TrimRightFunc(x.Prompt, unicode.IsSpace) {

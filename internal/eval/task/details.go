@@ -202,7 +202,8 @@ func repeatedReply(o *Outcome, keys []string, answersDiffer bool) *record.Repeat
 	wronglyRepeated := count(keys, func(i int, key string) bool { return key == top && !o.correct[i] })
 	for i, key := range keys {
 		if key == top && wronglyRepeated > len(keys)-n {
-			return &record.RepeatedReply{Text: abbreviate(strings.ToValidUTF8(o.answers[i].text, "\uFFFD")), Count: n}
+			reply := o.answers[i]
+			return &record.RepeatedReply{Text: abbreviate(strings.ToValidUTF8(reply.text, "\uFFFD")), Count: n, CutOff: reply.whole.cutOff}
 		}
 	}
 	return nil

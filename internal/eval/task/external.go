@@ -28,7 +28,8 @@ type Verdict struct {
 
 	Question string `json:"question,omitempty"`
 	record.Grade
-	Summary *record.RepliesSummary `json:"summary,omitempty"`
+	record.ReplySource `json:"origin,omitzero"`
+	Summary            *record.RepliesSummary `json:"summary,omitempty"`
 }
 
 // SameAnswer compares two replies to one example by value, since servers reformat tool calls.
@@ -89,7 +90,7 @@ func (t *Task) ScoreServed(indices []int, served []openai.Reply) (*record.Task, 
 	verdicts := make([]Verdict, len(indices))
 	var wrong []int
 	for k, r := range answered.Replies(o) {
-		verdicts[k] = Verdict{r.Reply, strings.ToValidUTF8(r.Answer, "\uFFFD"), r.Correct, r.CutOff, r.Question, r.Grade, r.Summary}
+		verdicts[k] = Verdict{r.Reply, strings.ToValidUTF8(r.Answer, "\uFFFD"), r.Correct, r.CutOff, r.Question, r.Grade, r.ReplySource, r.Summary}
 		if !o.correct[k] {
 			wrong = append(wrong, k)
 		}

@@ -1,7 +1,7 @@
 package task
 
 import (
-	"math"
+	"math/rand/v2"
 
 	"github.com/gofsdp/gofsdp/internal/base/parallel"
 	"github.com/gofsdp/gofsdp/internal/base/stats"
@@ -10,7 +10,7 @@ import (
 )
 
 // jackknifeGroups bounds how often all scores are computed again.
-const jackknifeGroups = 10
+const jackknifeGroups = 20
 
 // intervals returns the 95% interval of each of score.Figures, by a jackknife over groups of prompts. The graded score
 // keeps its own, which is over single prompts. It is nil for too few prompts, and for an outcome from a checkpoint.
@@ -21,8 +21,9 @@ func (t *Task) intervals(o *Outcome, graded *record.GradedScore) map[string][2]f
 		return nil
 	}
 	partial := make([]map[string]float64, min(prompts, jackknifeGroups))
+	shuffled := rand.New(rand.NewPCG(1, 2)).Perm(prompts) // the rows may be sorted
 	parallel.For(0, len(partial), func(k int) {
-		partial[k] = t.figuresOf(o, func(i int) bool { return group[i]%len(partial) != k })
+		partial[k] = t.figuresOf(o, func(i int) bool { return shuffled[group[i]]%len(partial) != k })
 	})
 	intervals := map[string][2]float64{}
 	for _, f := range figures {
@@ -40,7 +41,7 @@ func (t *Task) intervals(o *Outcome, graded *record.GradedScore) map[string][2]f
 		half := (interval[1] - mean) * float64(len(values)-1)
 		interval = [2]float64{max(f.Value-half, f.Low), min(f.Value+half, f.High)}
 		if atBound := f.Value == f.Low || f.Value == f.High; atBound && f.Low == 0 && f.High <= 100 { // equal rows show no spread
-			share := stats.Wilson(int(math.Round(f.Value/f.High*float64(prompts))), prompts)
+			share := stats.WilsonOfShare(f.Value/f.High, prompts)
 			interval = [2]float64{share[0] * f.High, share[1] * f.High}
 		}
 		intervals[f.Name] = interval

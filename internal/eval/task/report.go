@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/parallel"
+	"github.com/gofsdp/gofsdp/internal/base/stats"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -66,6 +67,11 @@ func (t *Task) result(before, after *Outcome, minAccuracy float64) *record.Task 
 		r.Change.SameReplies = before.digest != nil && bytes.Equal(before.digest, after.digest)
 	}
 	_, r.DistinctPrompts = t.promptGroups()
+	for _, s := range []*record.TaskScore{r.Before, &r.Score} {
+		if n := r.DistinctPrompts; s != nil && n < r.Examples { // greedy replies to one prompt are one observation
+			s.Interval = stats.WilsonOfShare(s.Accuracy, n)
+		}
+	}
 	r.Graded = t.gradedScore(r, before, after)
 	return r
 }
@@ -157,7 +163,7 @@ func (t *Task) Replies(o *Outcome) []record.ScoredReply {
 		x, whole := t.examples[i], o.replies[i].whole
 		replies[i] = record.ScoredReply{
 			Where: x.Where, Prompt: x.Prompt, Expected: x.Answer, Reply: whole.text, Answer: o.answers[i].text,
-			Correct: o.correct[i], CutOff: whole.cutOff, LogProb: whole.logProb, Grade: t.grade(grader, o, i),
+			Correct: o.correct[i], CutOff: whole.cutOff, LogProb: whole.logProb, Grade: t.grade(grader, o, i), ReplySource: x.Source(),
 		}
 		if question := cmp.Or(x.UserText, t.withoutTemplateTokens(x)); question != x.Prompt {
 			replies[i].Question = question
@@ -168,6 +174,9 @@ func (t *Task) Replies(o *Outcome) []record.ScoredReply {
 	replies[0].Summary = &record.RepliesSummary{
 		Metric: h.Metric, Value: h.Value, Interval: h.Interval, Baseline: *h.Baseline, BaselineReply: h.BaselineReply,
 		ScorerVersion: r.ScorerVersion, Examples: r.Examples, Correct: r.Score.Correct,
+	}
+	if t.format.extracts() {
+		replies[0].Summary.AnswerRule = fmt.Sprint(t.format)
 	}
 	return replies
 }

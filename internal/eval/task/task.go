@@ -155,7 +155,7 @@ func New(questions iter.Seq2[data.Question, error], tok *tokenizer.Tokenizer, o 
 	}
 	t.settings += fmt.Sprint(" scorer ", score.Version)
 	for i := range t.examples {
-		t.examples[i].Row = ""
+		t.examples[i].ReplaceRow("")
 	}
 	return t, nil
 }

@@ -29,7 +29,7 @@ var lowerRate = []string{"lower train.lr, for example to a tenth", "raise train.
 // findRuin reports an export that nobody should use. If its scores are leaked, the initial weights may
 // have had the rows by heart, so that a decline says nothing.
 func findRuin(r *record.Run, leaked bool) (_ Verdict, found bool) {
-	if i, damaged := losswatch.Damage(r); damaged {
+	if i, damaged := losswatch.Damage(r); damaged && !keepsScore(r.Task) {
 		return Ruined.because(losswatch.Describe(i), losswatch.Advice(i)...), true
 	}
 	var decline string
@@ -49,6 +49,15 @@ func findRuin(r *record.Run, leaked bool) (_ Verdict, found bool) {
 		return Ruined.because(spike+", and is now worse than that of a guess", lowerRate...), true
 	}
 	return Verdict{}, false
+}
+
+// keepsScore reports whether the export scores clearly above the baseline, and no lower than before training. t may be nil.
+func keepsScore(t *record.Task) bool {
+	if t == nil {
+		return false
+	}
+	h := score.TaskHeadline(t)
+	return h.Before != nil && h.Value >= *h.Before && h.Interval != nil && h.Interval[0] > *h.Baseline
 }
 
 // hasCollapsed reports whether training has made the replies equal. Random weights may give equal ones from the start.
@@ -83,7 +92,7 @@ func guessesClasses(r *record.Run) bool {
 // A run may trade a little of a task, or of the overlap of its wording, for what it was meant to learn.
 func taskDecline(r *record.Run) string {
 	t := r.Task
-	if t == nil || t.Change == nil {
+	if t == nil || t.Change == nil || 2*distinctPrompts(t) < t.Examples { // copies of one prompt could decide
 		return ""
 	}
 	h, change := score.TaskHeadline(t), &t.Change.Interval
@@ -99,7 +108,9 @@ func taskDecline(r *record.Run) string {
 
 func rewardDecline(r *record.Run) string {
 	before, after := r.GRPO.Before, cmp.Or(r.GRPO.Exported, r.GRPO.After)
-	if before == nil || after == nil || before.TooManyFailed || after.TooManyFailed {
+	if before == nil || after == nil {
+		return trainingRewardDecline(r)
+	} else if before.TooManyFailed || after.TooManyFailed {
 		return ""
 	}
 	from, to := TotalReward(before), TotalReward(after)
@@ -109,6 +120,22 @@ func rewardDecline(r *record.Run) string {
 		return ""
 	}
 	return fmt.Sprintf("the held-out reward fell from %.4f at step %d to %.4f", from.Mean, before.Step, to.Mean)
+}
+
+// trainingRewardDecline is for a run without held-out rewards. Its steps have different prompts, which may get harder,
+// so the reward must have lost half its size, and no longer vary within the groups.
+func trainingRewardDecline(r *record.Run) string {
+	const minTiedGroups = 16
+	t := r.GRPO.Trend
+	if t.TiedGroups < minTiedGroups || r.BestStep > 0 {
+		return ""
+	}
+	last := t.TiedSum / float64(t.TiedGroups)
+	margin := t.FirstStd * min(ruinMargins*stats.Z95/math.Sqrt(float64(t.FirstGroups)), 1)
+	if t.First-last <= max(margin, math.Abs(t.First)/2) {
+		return ""
+	}
+	return fmt.Sprintf("the training reward fell from %.4f to %.4f, and the replies to a prompt no longer differ in it", t.First, last)
 }
 
 func pairDecline(r *record.Run) string {

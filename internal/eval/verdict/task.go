@@ -25,8 +25,20 @@ func JudgeTask(t *record.Task, leaked float64) (evidence, objection string) {
 		if objection != "" {
 			objection = gradedObjection
 		}
+	} else if objection != "" && leaked == 0 && estimatesImproved(t) {
+		interval := t.Score.Intervals[score.RSquared]
+		evidence += fmt.Sprintf(" As estimates, the numbers have an R-squared of %.3f (%.3f to %.3f), from %.3f before training.",
+			t.Score.Numbers.RSquared, interval[0], interval[1], t.Before.Numbers.RSquared)
+		objection = ""
 	}
 	return evidence, objection
+}
+
+// estimatesImproved reports whether numeric replies are clearly closer to the answers than their mean is, and than before training.
+// The headline of whole numbers is their accuracy, although prices and counts are seldom exact.
+func estimatesImproved(t *record.Task) bool {
+	interval, ok := t.Score.Intervals[score.RSquared]
+	return ok && t.Before != nil && t.Before.Numbers != nil && interval[0] > max(t.Before.Numbers.RSquared, 0)
 }
 
 // HasFewPrompts reports whether the prompts repeat, and too few are distinct for a claim.
@@ -36,6 +48,8 @@ func ofTask(t *record.Task) Verdict {
 	h := score.TaskHeadline(t)
 	baseline := score.DescribeBaseline(h.BaselineReply)
 	switch _, objection := JudgeTask(t, 0); {
+	case t.Change != nil && t.Before != nil && t.Before.Correct == t.Examples && t.Score.Correct == t.Examples:
+		return NotBetter.because("all replies were right before training too", "score harder rows")
 	case t.Change != nil && t.Change.SameReplies:
 		return NotBetter.because("training changed no reply", "raise train.lr", "train longer")
 	case objection != "" && h.Value <= *h.Baseline:
@@ -48,7 +62,9 @@ func ofTask(t *record.Task) Verdict {
 	case t.Change == nil:
 		return Unknown.because(fmt.Sprintf("the %s before training was not measured", h.Metric), "set train.task.before to true")
 	}
-	if t.Copy != nil {
+	if _, inexact := judgeAccuracy(t, 0); inexact != "" && t.Graded == nil {
+		return Better.because("the numbers are clearly closer to the answers than before training, and than their mean, though seldom exact")
+	} else if t.Copy != nil {
 		baseline = "a constant reply or a copy of the input"
 	}
 	return Better.because("the replies score clearly higher than before training, and than " + baseline)
@@ -65,7 +81,7 @@ func judgeAccuracy(t *record.Task, leaked float64) (evidence, objection string) 
 	size := text.Count(t.Examples, "example")
 	if prompts < t.Examples { // greedy replies to one prompt are one observation
 		size += " with " + text.Count(prompts, "distinct prompt")
-		interval = stats.Wilson(int(math.Round(t.Score.Accuracy*float64(prompts))), prompts)
+		interval = stats.WilsonOfShare(t.Score.Accuracy, prompts)
 	}
 	m, baseline := score.AccuracyOf(t), "majority baseline"
 	if m.BaselineReply == record.CopiedInput {

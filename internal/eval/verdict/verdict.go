@@ -129,16 +129,19 @@ const scoreReplies = "set train.task.held_out to true, which scores the replies"
 
 // ofLoss judges a supervised run that has scored no replies.
 func ofLoss(r *record.Run, loss float64) Verdict {
+	const minVisibleLoss = 0.001
 	l := r.Losses
 	bits, trigram := value(r.Figures.BitsPerByte), value(r.Figures.BaselineBitsPerByte)
 	change := fmt.Sprintf("the held-out loss went from %.4f to %.4f", l.Before, loss)
 	switch {
 	case l.Before == 0:
 		return Unknown.because("the held-out loss before training was not recorded", "set train.eval_first to true")
-	case loss >= l.Before*(1-MinLossDrop):
+	case loss >= l.Before*(1-MinLossDrop) || l.Before < minVisibleLoss:
 		return NotBetter.because(change, "tune train.lr", "add data")
 	case l.Guessed:
 		return NotBetter.because(change+", but whole answers are not predicted, so the model may have learned only their format", scoreReplies)
+	case l.AnswerTokens > 0 && value(r.Data.HeldOutDocuments) < MinTaskPrompts:
+		return NotBetter.because(change+", but so few short answers may be predicted by chance", "hold out more rows")
 	case trigram > 0 && bits >= trigram:
 		return NotBetter.because(change+", but a byte trigram model does as well", "train longer", "add data")
 	}
@@ -165,8 +168,10 @@ func withFacts(r *record.Run, v Verdict) Verdict {
 	if v.Kind == Better {
 		gap = 3
 	}
-	answersRight := r.Task != nil && r.Task.Score.Interval[0] > score.AccuracyOf(r.Task).Baseline
-	if r.Losses.Guessed && !answersRight && r.Data.HeldOutDigest != "" && gap*value(r.Figures.Loss) < value(r.Figures.HeldOutLoss) {
+	t := r.Task
+	generalizes := t != nil && (t.Score.Interval[0] > score.AccuracyOf(t).Baseline || estimatesImproved(t) ||
+		t.Graded != nil && (t.Graded.Metric == score.RSquared || t.Graded.Metric == score.EditF1))
+	if r.Losses.Guessed && !generalizes && r.Data.HeldOutDigest != "" && gap*value(r.Figures.Loss) < value(r.Figures.HeldOutLoss) {
 		v.Note = fmt.Sprintf("If the rows are facts to learn, note that the %d held out were never trained; data.holdout: 0 trains all.",
 			value(r.Data.HeldOutDocuments))
 	}

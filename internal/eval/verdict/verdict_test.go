@@ -42,6 +42,16 @@ func rewarded(before, after float64) *record.Run {
 	return &record.Run{GRPO: record.GRPO{Before: at(before), After: at(after)}}
 }
 
+// trainedTo returns a GRPO run without held-out prompts, of whose later groups that share has tied.
+func trainedTo(first, later, tied float64) *record.Run {
+	r := &record.Run{}
+	r.GRPO.Trend.Add(4, record.Metrics{"reward": first, "reward_std": math.Sqrt(first * (1 - first))})
+	for range 10 {
+		r.GRPO.Trend.Add(4, record.Metrics{"reward": later, "frac_reward_zero_std": tied})
+	}
+	return r
+}
+
 func paired(accuracy, margin float64) *record.Run {
 	r := supervised(0, 0.6, 0.6)
 	r.Figures.HeldOutRewardAccuracy, r.Figures.HeldOutRewardMargin = record.Known(accuracy), record.Known(margin)
@@ -56,6 +66,13 @@ func TestOf(t *testing.T) {
 	learned := func() *record.Run { return withTask(supervised(5, 0.1, 0.1), 0, 36) }
 	guessed := func() *record.Run { return withTask(supervised(5, 1, 0.9), 0, 10) }
 	collapse := func(r *record.Run) { r.Task.Score.TopReplyShare = 1 }
+	exploded := func(r *record.Run) { r.Instabilities = []record.Instability{{Kind: "loss_exploded", Step: 2}} }
+	estimates := func(low float64) func(*record.Run) {
+		return func(r *record.Run) {
+			r.Task.Before.Numbers, r.Task.Score.Numbers = &record.NumberScore{RSquared: -3}, &record.NumberScore{RSquared: low + 0.05}
+			r.Task.Score.Intervals = map[string][2]float64{score.RSquared: {low, low + 0.1}}
+		}
+	}
 	for name, c := range map[string]struct {
 		run  *record.Run
 		kind Kind
@@ -84,12 +101,24 @@ func TestOf(t *testing.T) {
 		"spike, guess": {with(supervised(7, 4, 4), func(r *record.Run) {
 			r.Losses.Spike, r.Losses.AnswerTokens, r.Losses.ClassEntropy = 33, 4, 2
 		}), Ruined, "guess"},
-		"higher reward":  {rewarded(0.2, 0.8), Better, "reward"},
-		"noisy reward":   {rewarded(0.6, 0.4), NotBetter, "reward"},
-		"lost reward":    {rewarded(1, 0), Ruined, "reward fell"},
-		"ranked pairs":   {paired(0.9, 1), Better, "pairs"},
-		"unlucky pairs":  {paired(0.35, -0.01), NotBetter, "pairs"},
-		"reversed pairs": {paired(0.1, -1), Ruined, "pairs"},
+		"recovered":     {with(withTask(supervised(0.1, 0.2, 0.8), 40, 40), exploded), NotBetter, "right before training"},
+		"not recovered": {with(withTask(supervised(0.1, 0.2, 0.8), 40, 38), exploded), Ruined, "exploded"},
+		"few short answers": {with(supervised(10, 0.01, 0.01), func(r *record.Run) {
+			r.Losses.AnswerTokens, r.Data.HeldOutDocuments = 2, record.Known[int64](3)
+		}), NotBetter, "by chance"},
+		"no loss left":             {supervised(0.00002, 0.00001, 0), NotBetter, "0.0000"},
+		"close estimates":          {with(withTask(supervised(5, 1, 1), 0, 1), estimates(0.9)), Better, "closer to the answers"},
+		"poor estimates":           {with(withTask(supervised(5, 1, 1), 0, 1), estimates(-0.1)), NotBetter, "constant"},
+		"dead policy":              {trainedTo(0.55, 0, 1), Ruined, "training reward fell from 0.5500 to 0.0000"},
+		"hard prompts":             {trainedTo(0.25, 0, 1), Unknown, "no held-out"},
+		"later prompts are harder": {trainedTo(0.9, 0.3, 0.5), Unknown, "no held-out"},
+		"solved":                   {trainedTo(1, 0.9, 1), Unknown, "no held-out"},
+		"higher reward":            {rewarded(0.2, 0.8), Better, "reward"},
+		"noisy reward":             {rewarded(0.6, 0.4), NotBetter, "reward"},
+		"lost reward":              {rewarded(1, 0), Ruined, "reward fell"},
+		"ranked pairs":             {paired(0.9, 1), Better, "pairs"},
+		"unlucky pairs":            {paired(0.35, -0.01), NotBetter, "pairs"},
+		"reversed pairs":           {paired(0.1, -1), Ruined, "pairs"},
 	} {
 		if v := Of(c.run); v.Kind != c.kind || !strings.Contains(v.Reason+". "+v.Advice(), c.says) {
 			t.Errorf("%s: %v. %s\nwant %s, with %q", name, v, v.Advice(), c.kind, c.says)

@@ -107,12 +107,12 @@ func caveats(r *record.Run) (out string) {
 
 const ruinPrefix = "- Warning: the weights are probably damaged, because "
 
-// verdictLine returns the last item of the results. It is "" if the run has no score to judge.
+// verdictLine returns the last item of the results. It is "" for a first stage that has no score to judge.
 func verdictLine(r *record.Run) string {
 	switch v := verdict.Of(r); {
 	case v.Kind == verdict.Ruined:
 		return ruinPrefix + v.Reason + ".\n"
-	case r.Outcome.State == "" || r.Outcome.State == record.Running || v.Kind == verdict.Unknown && !v.Leaked:
+	case r.Outcome.State == "" || r.Outcome.State == record.Running || v.Kind == verdict.Unknown && !v.Leaked && r.EarlierStages == nil:
 		return ""
 	default:
 		return fmt.Sprintf("- Verdict: %s.\n", v)

@@ -27,8 +27,8 @@ func (c *Chooser) Choose(ctx context.Context, h Hooks) error {
 	}
 	if c.cfg.Train.Generates() {
 		err = c.measurePrompts(ctx, d, h.SizePrompts)
-	} else {
-		err = c.measureExamples(ctx, d)
+	} else if err = c.measureExamples(ctx, d); err == nil {
+		c.chooseTask(ctx)
 	}
 	if err == nil && h.Measured != nil {
 		err = h.Measured(ctx)

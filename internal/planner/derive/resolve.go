@@ -64,7 +64,7 @@ func Resolve(ctx context.Context, r Request) (Result, error) {
 		r.Share = func(_ string, read func() (Reading, error)) (Reading, error) { return read() }
 	}
 	out := Result{Written: r.Config, Open: r.Open}
-	if err := checkUnused(r.Config); err != nil && r.Saved == nil {
+	if err := checkUnused(r.Config, r.Open); err != nil && r.Saved == nil {
 		return out, exit.User(err)
 	}
 	if r.Open.HasChoices() && r.Local != nil {
@@ -73,6 +73,9 @@ func Resolve(ctx context.Context, r Request) (Result, error) {
 			out.Values.Defaults = &read.Defaults
 			out.Written, out.Open = r.Open.WithDefaults(r.Config, read.Defaults)
 			r.Unavailable = nil
+			if err := checkUnused(out.Written, out.Open); err != nil && r.Saved == nil {
+				return out, exit.User(err)
+			}
 		case r.isUnavailable(err):
 			r.Local = nil
 		default:

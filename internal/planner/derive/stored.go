@@ -39,6 +39,8 @@ var lacking = map[string]string{
 	"train.patience":            "0",
 	"train.task.answer_marker":  "auto",
 	"train.task.answer_pattern": "",
+	"train.task.batch":          "16",
+	"train.task.held_out":       "false",
 
 	// Keys that are newer than the first checkpoints.
 	"data.allow":                             "[all]",

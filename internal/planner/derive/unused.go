@@ -3,14 +3,21 @@ package derive
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/config"
 )
 
-// checkUnused rejects the keys that a new run's objective would ignore. It is not a part of config.Config.Check,
+// checkUnused rejects the keys that a new run would ignore. It is not a part of config.Config.Check,
 // because earlier releases accepted them, and their runs must still load and resume.
-func checkUnused(cfg config.Config) error {
-	if !cfg.Train.UsesPairs() || cfg.Train.Infers() {
+func checkUnused(cfg config.Config, open Open) error {
+	if cfg.Train.Infers() {
+		return nil
+	}
+	if task := cfg.Train.Task; task.MinAccuracy > 0 && !task.Enabled() && !slices.Contains(open.Defaults, "train.task.held_out") {
+		return errors.New("train.task.min_accuracy: has no effect without a task; set train.task.path, or train.task.held_out to true")
+	}
+	if !cfg.Train.UsesPairs() {
 		return nil
 	}
 	var errs []error

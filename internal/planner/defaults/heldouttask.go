@@ -1,4 +1,4 @@
-package initconfig
+package defaults
 
 import (
 	"context"
@@ -9,18 +9,14 @@ import (
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 )
 
-const (
-	// classifiedRows is the number of answers of each split that decide their kind.
-	classifiedRows = 1000
-	// taskCacheTokens bounds the KV caches that the task adds to a rank's memory.
-	taskCacheTokens = 16 * 2048
-)
+// taskCacheTokens bounds the KV caches that the task adds to a rank's memory.
+const taskCacheTokens = 16 * 2048
 
-// chooseTask turns on train.task.held_out if d has answers. Free text is scored only if the model
-// is to imitate it, which a supervised run does, and if it varies, or may vary outside a sample.
-func (ms *measurer) chooseTask(ctx context.Context, s data.Settings, d *data.Data, supervised bool) {
-	task := &ms.cfg.Train.Task
-	if len(task.Path) > 0 || ms.fixed["train.task.held_out"] {
+// chooseTask turns on train.task.held_out if the rows have answers, since a loss does not show whether short ones are right.
+// Free text takes longer, so only init scores it: if the model is to imitate it, and if it varies, or may vary outside a sample.
+func (c *Chooser) chooseTask(ctx context.Context) {
+	s, d, task := c.Reader.Settings, c.Data, &c.cfg.Train.Task
+	if len(task.Path) > 0 || !c.chooses("train.task.held_out") || c.Reader.Scratch != "" {
 		return
 	}
 	var answers, calls []string
@@ -44,14 +40,15 @@ func (ms *measurer) chooseTask(ctx context.Context, s data.Settings, d *data.Dat
 		for i := range s.Sources {
 			collect(data.QuestionReader{Images: d.Images}.Read(ctx, s.OfSource(i), d.Tokenizer), classifiedRows/len(s.Sources))
 		}
+		scoresText := c.HasExamples() && !d.Train.HasPairs() && (c.omitted == nil || task.MinAccuracy > 0)
 		if score.Classify(answers, calls) == score.Labels {
 			kind = score.Labels
-		} else if _, repeats := score.MostFrequent(answers); !supervised || repeats == len(answers) && !sample.ScaleOf(ctx).Sampled() {
+		} else if _, repeats := score.MostFrequent(answers); !scoresText || repeats == len(answers) && !sample.ScaleOf(ctx).Sampled() {
 			return
 		}
 	}
-	ms.set("train.task.held_out", true, "the answers are %s, so held-out rows are scored before and after training", kind)
+	c.set("train.task.held_out", true, "the answers are %s, so held-out rows are scored before and after training", kind)
 	if batch := max(taskCacheTokens/s.SequenceLength, 1); batch < task.Batch {
-		ms.set("train.task.batch", batch, "replies at once; each needs a KV cache of a long sequence")
+		c.set("train.task.batch", batch, "replies at once; each needs a KV cache of a long sequence")
 	}
 }

@@ -1,0 +1,97 @@
+package data
+
+import (
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
+	"github.com/gofsdp/gofsdp/internal/data/splitmix"
+)
+
+// This file lets a history find a trained row in another dataset that words its prompt differently: by its input alone.
+// The answer takes no part, since a score would be biased if the labels chose its rows.
+
+// requests returns the user's message that each of d.turns answers. It is "" after a tool's result.
+func (d *document) requests() (all []string) {
+	if d.Kind == rowdecode.PromptCompletion {
+		return []string{d.Prompt}
+	}
+	request := ""
+	for _, m := range d.Chat.Messages {
+		if m.Role == chat.Assistant && !m.NoLoss {
+			all = append(all, request)
+		}
+		request = ""
+		if m.Role == chat.User {
+			request = m.Content
+		}
+	}
+	return all
+}
+
+// frames are the texts with which many of a dataset's requests begin and end, such as instructions. Each list starts with "".
+type frames struct{ before, after []string }
+
+func findFrames(requests []string) frames {
+	const maxBytes = 1 << 14
+	var starts, ends [][]byte
+	for _, r := range requests {
+		end := []byte(r[max(len(r)-maxBytes, 0):])
+		slices.Reverse(end)
+		starts, ends = append(starts, []byte(r[:min(len(r), maxBytes)])), append(ends, end)
+	}
+	isInWord := func(r rune) bool { return r == utf8.RuneError || !isSeparator(r) }
+	f := frames{[]string{""}, []string{""}}
+	for _, start := range sharedStarts(starts) {
+		f.before = append(f.before, strings.TrimRightFunc(string(start), isInWord))
+	}
+	for _, end := range sharedStarts(ends) {
+		slices.Reverse(end)
+		f.after = append(f.after, strings.TrimLeftFunc(string(end), isInWord))
+	}
+	slices.Sort(f.before)
+	slices.Sort(f.after)
+	return frames{slices.Compact(f.before), slices.Compact(f.after)}
+}
+
+// sharedStarts returns prefixes that a tenth of the texts have, and at least three.
+func sharedStarts(texts [][]byte) (shared [][]byte) {
+	slices.SortFunc(texts, slices.Compare)
+	span := max(len(texts)/10, 2)
+	for i := 0; i+span < len(texts); i++ {
+		a, b, n := texts[i], texts[i+span], 0
+		for n < min(len(a), len(b)) && a[n] == b[n] {
+			n++
+		}
+		shared = append(shared, slices.Clone(a[:n]))
+	}
+	return shared
+}
+
+func isSeparator(r rune) bool { return unicode.IsSpace(r) || unicode.IsPunct(r) }
+
+// minInputBytes keeps a bare number or name, as in "Is 17 prime?", from matching another question about it.
+const minInputBytes = 8
+
+// inputs identifies a turn by its request, with and without each frame that it has.
+func (f frames) inputs(t turn, request string) (inputs []content) {
+	for _, before := range f.before {
+		rest, hasBefore := strings.CutPrefix(request, before)
+		if !hasBefore {
+			continue
+		}
+		for _, after := range f.after {
+			own, hasAfter := strings.CutSuffix(rest, after)
+			if own = strings.TrimFunc(own, isSeparator); !hasAfter || len(own) < minInputBytes {
+				continue
+			}
+			if c := (content{words: splitmix.Mix(wordHash{}.with(own).sum+t.images) + t.system}); !slices.Contains(inputs, c) {
+				inputs = append(inputs, c)
+			}
+		}
+	}
+	return inputs
+}
