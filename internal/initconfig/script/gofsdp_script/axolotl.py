@@ -19,3 +19,9 @@ def patch_kernels(module: Any) -> None:
     """These Triton kernels compute what PEFT's layers do."""
     wrap(module, "patch_self_attn_lora", skip)
     wrap(module, "apply_lora_kernel_patches", lambda _, model, *args, **options: model)
+
+
+@after_import("axolotl.loaders.model")
+def patch_seed(module: Any) -> None:
+    """The ranks would agree on a seed for the adapters through a store, which the fake process group lacks."""
+    wrap(module.ModelLoader, "_reinit_lora_from_seed", skip)

@@ -100,6 +100,8 @@ def install(model: Any, narrow: Any) -> None:
         for name, value in models.describe_layer(source).items():
             if name in loaded and loaded[name] != value and name != "class" and not name.startswith("_"):
                 vars(layer)[name] = value
+        if hasattr(source, "mrope_section"):  # a list, which describe_layer leaves out
+            layer.mrope_section = source.mrope_section
         layer._buffers.update(source._buffers)
         for name, old in layer._parameters.items():
             if old is not None and name in source._parameters:

@@ -76,7 +76,9 @@ def is_unsloth(module: str) -> bool:
 
 
 def called_by_axolotl() -> bool:
-    return module_of(next(callers())).startswith("axolotl.")
+    """Its schemas do not count, because with a GPU they demand FlashAttention's package."""
+    module = module_of(next(callers()))
+    return module.startswith("axolotl.") and not module.startswith("axolotl.utils.schemas.")
 
 
 def called_by_unsloth() -> bool:

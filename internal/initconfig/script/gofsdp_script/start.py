@@ -38,10 +38,14 @@ def check_package(kind: str, program: str) -> None:
     else:
         commands = [] if "." in os.path.basename(program) else metadata.entry_points(name=os.path.basename(program))
         packages = [command.dist for command in commands if command.dist]
-    for package in packages:
+
+    def may_train(package: metadata.Distribution) -> bool:
         trains = any(re.match(r"(transformers|trl|unsloth)\b", requirement) for requirement in package.requires or [])
-        if not trains and package.read_text("direct_url.json") is None:  # that file marks an install from a folder
-            session.stop("command", f"the package {package.name} does not use transformers, so it did not run; give init the script that trains")
+        return trains or package.read_text("direct_url.json") is not None  # that file marks an install from a folder
+
+    if packages and not any(map(may_train, packages)):  # several may share a top-level name, as Axolotl's do
+        name = packages[0].name
+        session.stop("command", f"the package {name} does not use transformers, so it did not run; give init the script that trains")
 
 
 def run(kind: str, program: str) -> None:
