@@ -134,6 +134,7 @@ func TestHistoryFindsRewordedRows(t *testing.T) {
 		"later turn":           {chats("%", "B", "#", "A"), chats("#", "A"), 20},
 		"other task":           {chats("Label this: #", "A"), chats("Translate: #", "Z"), 20},
 		"several instructions": {chats("#", "A"), chats("~, label this: #", "A"), 20},
+		"short lines":          {chats("Name it.\n%", "A"), chats("%\nSort it.", "A"), 20},
 		"short inputs":         {chats("Is % than 9?", "A"), chats("Count % sheep.", "A"), 0},
 		"other rows":           {chats("Label this: #", "A"), chats("Label this: %", "A"), 0},
 		"greetings":            {chats("~", "Hello.", "#", "A"), chats("~", "Hello.", "%", "A"), 0},

@@ -1,6 +1,7 @@
 package data
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 	"unicode"
@@ -46,11 +47,13 @@ func findFrames(requests []string) frames {
 	isInWord := func(r rune) bool { return r == utf8.RuneError || !isSeparator(r) }
 	f := frames{[]string{""}, []string{""}}
 	for _, start := range sharedStarts(starts) {
-		f.before = append(f.before, strings.TrimRightFunc(string(start), isInWord))
+		lines := start[:bytes.LastIndexByte(start, '\n')+1]
+		f.before = append(f.before, strings.TrimRightFunc(string(start), isInWord), string(lines))
 	}
 	for _, end := range sharedStarts(ends) {
 		slices.Reverse(end)
-		f.after = append(f.after, strings.TrimLeftFunc(string(end), isInWord))
+		lines := bytes.TrimLeftFunc(end, func(r rune) bool { return r != '\n' })
+		f.after = append(f.after, strings.TrimLeftFunc(string(end), isInWord), string(lines))
 	}
 	slices.Sort(f.before)
 	slices.Sort(f.after)
@@ -73,7 +76,7 @@ func sharedStarts(texts [][]byte) (shared [][]byte) {
 
 func isSeparator(r rune) bool { return unicode.IsSpace(r) || unicode.IsPunct(r) }
 
-// minInputBytes keeps a bare number or name, as in "Is 17 prime?", from matching another question about it.
+// minInputBytes keeps a number or name within a sentence, as in "Is 17 prime?", from matching another question about it.
 const minInputBytes = 8
 
 // inputs identifies a turn by its request, with and without each frame that it has.
@@ -85,7 +88,8 @@ func (f frames) inputs(t turn, request string) (inputs []content) {
 		}
 		for _, after := range f.after {
 			own, hasAfter := strings.CutSuffix(rest, after)
-			if own = strings.TrimFunc(own, isSeparator); !hasAfter || len(own) < minInputBytes {
+			standsAlone := (before == "" || strings.HasSuffix(before, "\n") || strings.HasSuffix(before, ": ")) && (after == "" || after[0] == '\n')
+			if own = strings.TrimFunc(own, isSeparator); !hasAfter || own == "" || len(own) < minInputBytes && !standsAlone {
 				continue
 			}
 			if c := (content{words: splitmix.Mix(wordHash{}.with(own).sum+t.images) + t.system}); !slices.Contains(inputs, c) {
