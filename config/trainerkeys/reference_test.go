@@ -36,7 +36,7 @@ func markdown() string {
 		writeSection(&b, t.Name, fmt.Sprintf("The defaults are those of %s.", t), t.files[0])
 	}
 	writeSection(&b, "transformers", "TRL, LLaMA-Factory and ms-swift also have these keys, unless their own tables list them.", "transformers")
-	b.WriteString("\n## Other trainers\n\nAxolotl, slime and OpenRLHF have no importer.\n")
+	b.WriteString("\n## Other trainers\n\nslime and OpenRLHF have no importer, and Axolotl is imported as a script.\n")
 	writeRules(&b, "Their keys", "In gofsdp", tables()["others"], Carried, Refused, Unused)
 	return b.String()
 }

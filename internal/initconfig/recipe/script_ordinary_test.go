@@ -68,3 +68,29 @@ func TestScriptWithTRLsRewardAndTheProcessorsTemplate(t *testing.T) {
 		t.Errorf("the scores are %s, want 0 and -0.5", scores)
 	}
 }
+
+// A module in the working directory stands in for the package.
+func TestScriptOfAxolotlRunsItsTrainingModule(t *testing.T) {
+	if _, err := exec.LookPath("python3"); err != nil {
+		t.Skip("needs python3")
+	}
+	t.Chdir(t.TempDir())
+	writeFile(t, "axolotl/__init__.py", "")
+	writeFile(t, "axolotl/cli/train.py", "import os, sys\nprint(sys.argv[1:], os.environ['WORLD_SIZE'], os.environ['AXOLOTL_DO_NOT_TRACK'])\n")
+	writeFile(t, "bin/axolotl", "#!/usr/bin/env python3\n")
+	must(t, os.Chmod("bin/axolotl", 0o755))
+	var output strings.Builder
+	o := initconfig.Options{Recipe: initconfig.RecipeOptions{GPUs: 2, Output: &output}}
+	for command, want := range map[string]string{
+		"bin/axolotl train job.yml --num-epochs 2": "it ended without calling a Trainer's train()",
+		"bin/axolotl train job.yml --cloud=x.yml":  "imports only one local job",
+		"bin/axolotl merge-lora job.yml":           "imports only one local job",
+		"missing/axolotl train job.yml":            "is not installed here",
+	} {
+		_, err := importCommand(t, command, o)
+		wantError(t, err, want)
+	}
+	if want := "['job.yml', '--num-epochs', '2'] 2 1\n"; output.String() != want {
+		t.Errorf("got the output %q, want %q", &output, want)
+	}
+}
