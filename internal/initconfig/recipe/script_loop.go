@@ -30,6 +30,7 @@ func (j *Job) Verify(ctx context.Context, w train.Work) error {
 	}
 	s.checkOptimizer(r, w.Train)
 	if r.is(trainerkeys.GRPO) {
+		s.refuseBorrowed(r, "GRPO has none")
 		j.verdict = "prompts: " + s.checkPrompts(ctx, r, w)
 	} else {
 		j.verdict = "twin: " + s.checkTwin(ctx, r, w)

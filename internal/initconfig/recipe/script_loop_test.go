@@ -118,6 +118,23 @@ def compute_loss(self, *args, **options):
 	}
 }
 
+func TestScriptWithPatchesThatNoTwinSeesIsRefused(t *testing.T) {
+	for name, c := range map[string]struct{ patch, script, refusal string }{
+		"sampler": {`import torch, transformers
+transformers.Trainer._get_train_sampler = lambda *_: torch.utils.data.WeightedRandomSampler([1, 9] * 7, 14)`, "labels", "--ignore sampler"},
+		"loss of GRPO": {"import trl\ntrl.GRPOTrainer._compute_loss = lambda *_: 0", "trl_reward", "--ignore _compute_loss"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testtier.Full(t)
+			enterScripts(t, "latest")
+			install(t, "faster", c.patch)
+			writeFile(t, "patched.py", "import faster\nimport "+c.script)
+			_, err := importScript(t, "python patched.py")
+			wantError(t, err, c.refusal)
+		})
+	}
+}
+
 func TestScriptThatTrainsPaddingLosesItIfIgnored(t *testing.T) {
 	testtier.Full(t)
 	enterScripts(t, "latest")

@@ -38,10 +38,7 @@ type agreement struct {
 func (s pythonScript) checkTwin(ctx context.Context, r *Recipe, w train.Work) string {
 	steps, err := s.compareTwin(ctx, r, w)
 	if err != nil {
-		for _, f := range s.Borrowed {
-			f.Text, f.Place = f.Text+", and a narrow model could not check it: "+firstLine(err), s.Place
-			r.refuseFinding(f)
-		}
+		s.refuseBorrowed(r, firstLine(err))
 		return "not checked: " + firstLine(err)
 	}
 	for _, f := range s.Borrowed { // its flag stays valid on a machine that can check it
@@ -73,7 +70,15 @@ func (s pythonScript) checkTwin(ctx context.Context, r *Recipe, w train.Work) st
 	return verdict
 }
 
-// percent rounds a share up to two digits, and to at least 0.0001%.
+// refuseBorrowed refuses the trainer's methods from other packages. reason says why no twin has checked them.
+func (s pythonScript) refuseBorrowed(r *Recipe, reason string) {
+	for _, f := range s.Borrowed {
+		f.Text, f.Place = f.Text+", and a narrow model could not check it: "+reason, s.Place
+		r.refuseFinding(f)
+	}
+}
+
+// percent rounds a share to two digits, and to at least 0.0001%.
 func percent(share float64) string {
 	rounded, _ := strconv.ParseFloat(fmt.Sprintf("%.2g", max(100*share, 1e-4)), 64) // a float's own text
 	return strconv.FormatFloat(rounded, 'f', -1, 64) + "%"

@@ -20,6 +20,8 @@ REPLACEABLE = re.compile(
     r"__\w+__|train|_?(log|save|evaluat|predict|push|create_model_card|store_flos|floating_point|rotate|load_best)\w*"
     r"|_maybe_log_save_evaluate|get_(eval|test)_dataloader|_get_eval_sampler|create_(optimizer|scheduler)\w*"
 )
+# The methods of a supervised or DPO trainer that the weightless loop does not run.
+ARITHMETIC = re.compile(r"loss|training_step|forward|_prepare_inputs|logp|log_prob")
 HARMLESS_CONFIG = re.compile(
     r"_.*|.*_token_id|(torch_)?dtype|use_cache|vocab_size|pretraining_tp|architectures|transformers_version|model_type"
     r"|quantization_config|return_dict|output_(attentions|hidden_states)|id2label|label2id|max_length|use_flash_attn"
@@ -104,12 +106,12 @@ def names_in(code: CodeType) -> set[str]:
     return names
 
 
-def borrowed_methods(trainer: Any) -> list[dict[str, str]]:
+def borrowed_methods(trainer: Any, objective: str) -> list[dict[str, str]]:
     """Returns findings for the trainer's methods that other packages replace. Only the twin can accept those."""
-    own, findings = {name for name, _ in replaced_methods(trainer)}, []
+    seen, findings = {name for name, _ in replaced_methods(trainer)}, []
     for name, function in replaced_methods(trainer, origin.is_known):
-        if name not in own and name in ("compute_loss", "training_step", "_prepare_inputs", "get_batch_loss_metrics"):
-            own.add(name)
+        if name not in seen and not REPLACEABLE.fullmatch(name) and (objective == "grpo" or ARITHMETIC.search(name)):
+            seen.add(name)
             findings.append({"key": name, "text": f"{function.__module__} replaces this method of the trainer"})
     return findings
 

@@ -195,6 +195,16 @@ def groups_again(loader: Any) -> Iterator[list[Any] | None]:
     yield from itertools.repeat(None)
 
 
+def check_sampler(trainer: Any, loader: Any) -> None:
+    """Refuses an epoch that does not have each item once, unless the script's own method for it is refused."""
+    is_refused = any(finding.key.endswith(("sampler", "dataloader")) for finding in session.refusals)
+    if is_refused or is_stream(loader.dataset) or loader.batch_size is None:
+        return
+    if sorted(map(int, loader.sampler)) != list(range(len(loader.dataset))):
+        text = f"{type(loader.sampler).__name__} repeats or skips rows; the run trains each once in an epoch"
+        session.refuse("sampler", text, trainer.gofsdp_place)
+
+
 def first_ids(loader: Any) -> list[Any]:
     """Returns the tokens and labels of a loader's first batch."""
     batch = loader.collate_fn(next(groups_of(loader, None)))

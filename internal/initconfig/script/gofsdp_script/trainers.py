@@ -192,7 +192,7 @@ def describe_job(trainer: Any, train: Any, resumes: bool) -> dict[str, Any]:
         "gpus": gpus,
         "mean_per_micro_batch": not getattr(trainer, "model_accepts_loss_kwargs", False),
         "patience": callbacks.read_patience(trainer),
-        "borrowed": inspection.borrowed_methods(trainer),
+        "borrowed": inspection.borrowed_methods(trainer, objective),
         "model": model,
         "tokenizer": inspection.describe_tokenizer(tokenizer, renderer),
     }
@@ -203,6 +203,7 @@ def describe_job(trainer: Any, train: Any, resumes: bool) -> dict[str, Any]:
         watched = {"a value that a reward reads": lambda: rewards.write(trainer.reward_funcs)["reward_source"]}
     else:
         job["rows"] = rows.save_tokens(trainer, loader, objective, gpus)
+        rows.check_sampler(trainer, loader)
         watched = {}
     rows.check_replies(tokenizer, job["rows"]["train"])
     if not job["rows"]["train"]:

@@ -31,5 +31,6 @@ options = {"per_device_train_batch_size": 4, "bf16": False, "report_to": "none"}
 if "--grpo" in sys.argv:
     config = GRPOConfig("out", num_generations=2, max_completion_length=8, **options)
     GRPOTrainer(model, brief, config, rows, processing_class=processor).train()
-config = DPOConfig("out", max_length=None, **options)
-DPOTrainer(model, args=config, train_dataset=rows, processing_class=processor).train()
+else:
+    config = DPOConfig("out", max_length=None, **options)
+    DPOTrainer(model, args=config, train_dataset=rows, processing_class=processor).train()

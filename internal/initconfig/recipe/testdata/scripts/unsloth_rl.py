@@ -21,5 +21,6 @@ def brief(completions, **kwargs):
 pairs = load_dataset("json", data_files="data/pairs/train.jsonl", split="train")
 if "--dpo" in sys.argv:
     DPOTrainer(model=model, ref_model=None, args=DPOConfig(), train_dataset=pairs, tokenizer=tokenizer).train()
-config = GRPOConfig(use_vllm=True, num_generations=3, max_completion_length=8, loss_type="dapo", max_steps=5)
-GRPOTrainer(model=model, processing_class=tokenizer, reward_funcs=[brief], args=config, train_dataset=pairs).train()
+else:
+    config = GRPOConfig(use_vllm=True, num_generations=3, max_completion_length=8, loss_type="dapo", max_steps=5)
+    GRPOTrainer(model=model, processing_class=tokenizer, reward_funcs=[brief], args=config, train_dataset=pairs).train()
