@@ -25,6 +25,7 @@ func TestAnErrorIsToldInTheUsersWords(t *testing.T) {
 		{"the same noticed again", errors.Join(errors.New("step 3: no space"), errors.New("no space")), "gofsdp: step 3: no space\n"},
 		{"what belongs to one, indented", fmt.Errorf("do not fit:\n%w", two), "gofsdp: do not fit:\n  one\n  two\n"},
 		{"a command after many lines", errors.New(strings.Repeat("a\n", 20) + "run:\n  gofsdp init"), "gofsdp: a\n" + strings.Repeat("  a\n", 15) + "  and 4 more\n  run:\n    gofsdp init\n"},
+		{"an import's refusals", errors.New(strings.Repeat("a\n", 20) + "add --ignore a"), "gofsdp: a\n" + strings.Repeat("  a\n", 19) + "  add --ignore a\n"},
 		{"many lines, the first of them", errors.New(strings.Repeat("a\n", 40) + "a"), "gofsdp: a\n" + strings.Repeat("  a\n", 15) + "  and 25 more\n"},
 		{"a package's name behind a key", errors.New("data.tokenizer: tokenizer: is empty"), "gofsdp: data.tokenizer: is empty\n"},
 		{"a system call", fmt.Errorf("data.path: open x.txt: no such file or directory"), "gofsdp: data.path: x.txt: no such file or directory\n"},

@@ -401,6 +401,11 @@ func TestScriptWithUnslothGetsItsJobForGPUs(t *testing.T) {
 			testtier.Full(t)
 			enterScripts(t, "unsloth")
 			must(t, os.CopyFS("Qwen2.5-tiny-bnb-4bit", os.DirFS("Qwen2.5-tiny")))
+			config, err := os.ReadFile("Qwen2.5-tiny/config.json")
+			must(t, err)
+			const quantized = `{"quantization_config": {"quant_method": "bitsandbytes", "load_in_4bit": true, "bnb_4bit_quant_type": "nf4",
+				"llm_int8_skip_modules": ["lm_head", "model.layers.0.mlp"]}, ` // Unsloth extends that list
+			writeFile(t, "Qwen2.5-tiny-bnb-4bit/config.json", quantized+string(config[1:]))
 			got, err := importScript(t, command)
 			must(t, err)
 			wantImport(t, got, want, "unsloth 20")

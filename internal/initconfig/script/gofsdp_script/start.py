@@ -44,8 +44,9 @@ def check_package(kind: str, program: str) -> None:
         return trains or package.read_text("direct_url.json") is not None  # that file marks an install from a folder
 
     if packages and not any(map(may_train, packages)):  # several may share a top-level name, as Axolotl's do
-        name = packages[0].name
-        session.stop("command", f"the package {name} does not use transformers, so it did not run; give init the script that trains")
+        text = f"the package {packages[0].name} does not use transformers, so it did not run; give init the script that trains"
+        session.refuse("command", text, place="", fatal=True)
+        session.finish()
 
 
 def run(kind: str, program: str) -> None:
