@@ -103,6 +103,10 @@ def load_model(_: Any, cls: Any, pretrained_model_name_or_path: Any, *args: Any,
     config._attn_implementation = "eager"
     with torch.device("meta"):
         model = cls(config, *args)
+    for layer in model.modules():  # transformers 5.2 names a device for the fused norms of Qwen3.5
+        for key, value in layer.named_parameters(recurse=False):
+            if not value.is_meta:
+                setattr(layer, key, torch.nn.Parameter(torch.empty_like(value, device="meta"), value.requires_grad))
     if kernel := options.get("attn_implementation"):  # TRL 0.22 separates packed rows only with FlashAttention
         model.config._attn_implementation = kernel
     model.tie_weights()
