@@ -67,6 +67,9 @@ class Reader:
 
     def row(self, item: dict[str, Any]) -> dict[str, Any]:
         shown = "images" if "images" in item else "image"
+        if item.get(shown) and "<|image_pad|>" in str(item.get("prompt")):
+            text = "it is rendered text with an image; keep it a list of messages, whose completions the rewards then get as messages"
+            session.refuse("prompt", text, self.trainer.gofsdp_place, fatal=True)
         return {name: (self.image if name == shown else self.cell)(name, value) for name, value in item.items()}
 
     def read(self, dataset: Any, limit: int | None) -> Iterator[dict[str, Any]]:
