@@ -117,7 +117,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 			"data.system=Be brief.", "data.chat_rendering=whole", "data.holdout_by=prompt", "train.examples_per_step=4", "train.max_examples_per_step=4",
 			"data.images.max_tokens=16", "data.images.column=photo", "data.sheet=Rows", "data.empty_answers=skip", "data.max_sequence_length=64",
 			"data.images.coordinates=pixels", "data.images.min_tokens=8", "data.tool_text=keep", "data.allow=unused_data", "train.loss_mean=examples",
-			"data.holdout_hash=full", "data.limit=1000", "data.stop_tokens=[e]", "data.min_kept=0.5",
+			"data.holdout_hash=full", "data.limit=1000", "data.stop_tokens=[e]", "train.optimizer.skip_bias_correction=true", "data.min_kept=0.5",
 			"data.instruction=Sort.", "data.videos.fps=1", "data.videos.max_frames=8", "data.videos.frame_tokens=16", "data.videos.column=photo",
 		}},
 		{append(pairs, "data.template.prompt={{ prompt }} {{ l }}"), []string{"data.template.each=l"}},

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -18,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 	"github.com/gofsdp/gofsdp/internal/train"
 )
 
@@ -106,6 +108,9 @@ func (s pythonScript) compareTwin(ctx context.Context, r *Recipe, w train.Work) 
 	case s.Model.LoRA != nil && r.model.Config.Tied && slices.ContainsFunc(s.Model.Trained, isTable):
 		return nil, errors.New("PEFT unties the embedding and the head")
 	}
+	if err := r.supplyTwinTokenizer(); err != nil {
+		return nil, err
+	}
 	dev, err := cpu.New(cpu.Options{Threads: 1})
 	if err != nil {
 		return nil, err
@@ -129,6 +134,19 @@ func (s pythonScript) compareTwin(ctx context.Context, r *Recipe, w train.Work) 
 		return nil, err
 	}
 	return c.steps, nil
+}
+
+// supplyTwinTokenizer gives the twin the model's tokenizer, if the script holds none that it could save.
+func (r *Recipe) supplyTwinTokenizer() error {
+	file := filepath.Join(r.result.TwinDir(), hfcache.TokenizerFile)
+	if hfcache.Exists(file) {
+		return nil
+	}
+	content, err := r.model.Tokenizer.MarshalJSON()
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(file, content, 0o600)
 }
 
 // twinWork returns w for the twin's model and rows: in f32, without randomness, and with a first moment that is the clipped gradient.

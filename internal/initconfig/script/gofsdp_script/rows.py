@@ -235,7 +235,8 @@ def check_replies(tokenizer: Any, count: int) -> None:
 
     def has_reply(line: str) -> bool:
         tokens = (value for key, value in json.loads(line).items() if key.endswith("_ids") and isinstance(value, list))
-        return any(models.PLACEHOLDER in text.lower() for text in [line, *map(tokenizer.decode, tokens if tokenizer else ())])
+        texts = [] if tokenizer is None else map(tokenizer.decode, tokens)
+        return any(models.PLACEHOLDER in text.lower() for text in [line, *texts])
 
     lines = (line for path in session.ROWS.glob("*.jsonl") for line in path.read_text(encoding="utf-8").splitlines())
     has_replies = any(map(has_reply, lines))

@@ -100,7 +100,8 @@ def build(trainer: Any, tokenizer: Any) -> None:
     save("adapter.tensors", {name: value for name, value in tensors_of(trainer.model).items() if ".lora_" in name})
     narrow.config.architectures = [type(narrow).__name__]
     narrow.config.to_json_file(DIRECTORY / "config.json", use_diff=False)
-    tokenizer.backend_tokenizer.save(str(DIRECTORY / "tokenizer.json"), pretty=False)
+    if hasattr(tokenizer, "backend_tokenizer"):  # otherwise the run's twin gets the model's
+        tokenizer.backend_tokenizer.save(str(DIRECTORY / "tokenizer.json"), pretty=False)
 
 
 def train_twin(trainer: Any, train: Any, batch: Any) -> list[float]:
@@ -170,8 +171,6 @@ def run(trainer: Any, train: Any, keys: Any, size: int) -> dict[str, Any]:
     tokenizer = inspection.tokenizer_of(trainer)
     if "unsloth" in sys.modules:
         return {"failure": "Unsloth's kernels need a GPU"}
-    if not hasattr(tokenizer, "backend_tokenizer"):
-        return {"failure": "the script has no fast tokenizer"}
     DIRECTORY.mkdir()
     torch.set_num_threads(1)
     try:

@@ -1,14 +1,13 @@
-"""Trainer on packs that are longer than TRL's default. With --lora-plus, B has a higher rate than A."""
+"""Trainer without a tokenizer, on packs that are longer than TRL's default. With --lora-plus, B has a higher rate than A."""
 
 import sys
 
 import torch
 from peft import LoraConfig, get_peft_model
-from transformers import AutoModelForCausalLM, AutoTokenizer, Trainer, TrainingArguments
+from transformers import AutoModelForCausalLM, Trainer, TrainingArguments
 
-tokenizer = AutoTokenizer.from_pretrained("Qwen2.5-tiny")
 model = get_peft_model(AutoModelForCausalLM.from_pretrained("Qwen2.5-tiny"), LoraConfig(target_modules="all-linear"))
-ids = tokenizer("The sum of 2 and 3 is 5. " * 9)["input_ids"][:39] + [tokenizer.eos_token_id]
+ids = [*range(64, 103), 257]
 pack = {"input_ids": ids * 40, "labels": [-100, *ids[1:]] * 40, "position_ids": list(range(40)) * 40}
 optimizer = None
 if "--lora-plus" in sys.argv:
