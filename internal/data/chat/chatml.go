@@ -91,11 +91,7 @@ func (t *Template) recoverRequest(prompt string) (c Conversation, ok bool) {
 	if len(messages) < 3 || messages[0].Role != System || messages[len(messages)-1].Role != Assistant {
 		return c, false
 	}
-	ownText := func(messages ...Message) string {
-		rendered, _ := t.Render(Conversation{Messages: append(messages, Message{Role: User, Content: "Hi"})}, true) // it fails the checks below
-		return append(ParseChatML(rendered), Message{})[0].Content
-	}
-	before, after, found := strings.Cut(ownText(Message{Role: System, Content: probe}), probe)
+	before, after, found := strings.Cut(t.renderedSystem(probe), probe)
 	heading := strings.TrimSpace(before)
 	heading = heading[strings.LastIndex(heading, "\n")+1:]
 	_, system, hasHeading := strings.Cut(messages[0].Content, heading)
@@ -103,10 +99,20 @@ func (t *Template) recoverRequest(prompt string) (c Conversation, ok bool) {
 		return c, false
 	}
 	messages[0].Content = strings.TrimSpace(strings.TrimSuffix(system, after))
-	if strings.Contains(ownText(), messages[0].Content[:min(len(messages[0].Content), defaultSystemBytes)]) {
+	if strings.Contains(t.renderedSystem(""), messages[0].Content[:min(len(messages[0].Content), defaultSystemBytes)]) {
 		messages = messages[1:]
 	}
 	return Conversation{Messages: messages}, true
+}
+
+// renderedSystem returns the first message that the template writes for a system prompt, or for none. It is "" if that fails.
+func (t *Template) renderedSystem(system string) string {
+	messages := []Message{{Role: User, Content: "Hi"}}
+	if system != "" {
+		messages = []Message{{Role: System, Content: system}, messages[0]}
+	}
+	rendered, _ := t.Render(Conversation{Messages: messages}, true)
+	return append(ParseChatML(rendered), Message{})[0].Content
 }
 
 // defaultSystemBytes of a system prompt tell it from the template's default, whose end may depend on the thinking mode.
