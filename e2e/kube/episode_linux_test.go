@@ -27,5 +27,6 @@ async def play(row, model):
 		gofsdp deploy run episode.yaml --name episode --set scaling.device=sim`+simulatedEFA).wait(t, 0)
 	expect(t, log, `8 ranks`, `step 2/2 +reward \d`, `efa \(simulated\)`, `deleted RayJob`)
 	s.awaitNoPods(t, "episode")
-	expect(t, s.run(t, home+"gofsdp eval runs/*/adapter rows.jsonl --episode agent.py:play"), `mean reward over 24 episodes`)
+	expect(t, s.run(t, home+"gofsdp eval runs/*/adapter rows.jsonl --episode agent.py:play --set data.allow=leaked_rows"),
+		`mean reward over 24 episodes`)
 }
