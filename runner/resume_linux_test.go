@@ -104,7 +104,7 @@ func TestEveryTrainingKeyCanBeAllowedToChange(t *testing.T) {
 			"data.rows=prompt_completion", "data.bad_rows=skip", "data.long_rows=drop", "data.template.text={{ title }}", "data.whole_rows=true",
 			"train.steps=5", "train.batch=2", "train.precision=bf16", "train.lr=1e-3", "train.min_lr=1e-5", "train.schedule=wsd",
 			"train.warmup=1", "train.decay_steps=1", "train.clip=2", "train.seed=1", "train.optimizer.beta1=0.8", "train.optimizer.beta2=0.9",
-			"train.optimizer.eps=1e-6", "train.optimizer.weight_decay=0",
+			"train.optimizer.eps=1e-6", "train.optimizer.weight_decay=0", "train.optimizer.skip_bias_correction=true",
 		}},
 		{append(text, "train.steps=0", "train.batch=1", "run.checkpoint.num_to_keep=0", "run.checkpoint.every=2"), []string{"train.epochs=2"}},
 		{append(text, "train.warmup=0"), []string{"train.warmup_ratio=0.25"}},

@@ -77,7 +77,7 @@ func (s *suite) evaluationWithUploadInParts(t *testing.T, flags string) {
 // inference scores and samples grpo's model on the cluster, with the same results as on the laptop.
 func (s *suite) inference(t *testing.T, flags string) {
 	testtier.Full(t) // package rayjob tests these jobs against a stand-in, and e2e/ray evaluates an adapter
-	const eval = " eval runs/rl-*/model questions.jsonl --task --json --max-new-tokens 4"
+	const eval = " eval runs/rl-*/model questions.jsonl --task --json --max-new-tokens 4 --set data.allow=leaked_rows"
 	s.run(t, grpoHome+"gofsdp"+eval+" --replies local-scored.jsonl >local.json")
 	log := s.start(t, grpoHome+"gofsdp deploy"+eval+" --replies cluster-scored.jsonl >cluster.json"+flags).wait(t, 0)
 	expect(t, log, `(?s)created RayJob ray-train/\S*eval-questions.*task accuracy: .*deleted RayJob`)

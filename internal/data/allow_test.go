@@ -9,7 +9,6 @@ import (
 
 // Each of these would train something else than the user means.
 func TestWrongDataIsRefusedUnlessAllowed(t *testing.T) {
-	const pair = `{"prompt": "Q%d", "completion": "A"}`
 	const greeted = `{"messages": [{"role": "user", "content": "Hi"}, {"role": "assistant", "content": "Hello"}, ` +
 		`{"role": "user", "content": "Q%d"}, {"role": "assistant", "content": "A"}]}`
 	const lfs = "version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 9\n"
