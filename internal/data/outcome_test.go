@@ -189,6 +189,18 @@ func TestGRPOQuestionsNeedTheirSystemColumn(t *testing.T) {
 	wantError(t, err, `the questions would be asked without column "system"`)
 }
 
+func TestPromptsNeedTheirSystemColumn(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, "")}
+	settings := func(system, prompt string) Settings {
+		row := `{"system": "` + system + `", "prompt": "` + prompt + `Which is in set %d?", "completion": "fig"}`
+		return tolerantSettings(t, map[string]string{"d/a.jsonl": numbered(row, 20)})
+	}
+	_, err := Open(t.Context(), settings("Be brief.", ""), o)
+	wantError(t, err, `the questions would be asked without column "system"`)
+	openLogged(t, settings("Be brief.", "Be brief. "), o)
+	openLogged(t, settings("Online-A", ""), o)
+}
+
 func TestDetectedLayoutMustReadTheColumnsThatTheTaskNeeds(t *testing.T) {
 	for name, c := range map[string]struct{ rows, problem, layout string }{
 		"input":   {numbered(`{"prompt": "Summarize", "input": "Article %d", "completion": "S%[1]d"}`, 20), `column "input"`, "prompt_completion"},

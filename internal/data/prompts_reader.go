@@ -238,7 +238,7 @@ func (r *promptReader) render(p *pendingPrompt) {
 	}
 	row := promptfile.Row{
 		File: uint32(r.fileNumbers[d.file]), WordHash: words, SplitHash: split, ImageHash: images.sum,
-		Chat: q.Chat, HasReasoning: q.HasReasoning,
+		Chat: q.Chat, HasReasoning: q.HasReasoning, HasCells: q.HasCells,
 		PromptIDs: q.PromptIDs, Where: q.Where, Row: q.Row, Prompt: q.Prompt, Reply: q.Reply, Input: d.promptInput(*q, *s),
 		Answer: q.Answer, UserText: q.UserText, ToolCalls: q.ToolCalls, Tools: q.Tools, Turns: encodeTurns(d.turns),
 		Trained: encodeContents(id.trained), Scored: encodeContents(id.scored), Variant: id.variant.encode(),

@@ -234,7 +234,7 @@ func (r *promptSet) excludePrompt(number int, row promptfile.Row) bool {
 func (r *promptSet) newPrompt(row promptfile.Row) Prompt {
 	q := Question{
 		Where: row.Where, Prompt: row.Prompt, PromptIDs: row.PromptIDs, Answer: row.Answer, Reply: row.Reply, UserText: row.UserText,
-		Chat: row.Chat, Row: row.Row, HasReasoning: row.HasReasoning, ToolCalls: row.ToolCalls, Tools: row.Tools,
+		Chat: row.Chat, Row: row.Row, HasReasoning: row.HasReasoning, HasCells: row.HasCells, ToolCalls: row.ToolCalls, Tools: row.Tools,
 	}
 	for _, id := range row.ImageIDs {
 		image, _ := r.images.Find(id) // the file's table has all of its images

@@ -34,6 +34,8 @@ type Question struct {
 	Stops  []int32
 	Row    string // all columns, as a JSON object; an embedded image is "<binary>"
 	Origin `json:"-"`
+	// HasCells means that Row is from a table without types, such as a CSV file, so its numbers are strings.
+	HasCells bool `json:"-"`
 	// Images are those of the prompt. Its text has one pad token for each; see ExpandImages.
 	Images []Image
 
@@ -265,7 +267,7 @@ func (r QuestionReader) question(c *corpus, d *document, t *tokenizer.Tokenizer)
 }
 
 func (r QuestionReader) render(c *corpus, d *document, t *tokenizer.Tokenizer) (Question, error) {
-	q := Question{Where: d.Row.Where(), Row: d.Row.JSON(), Prompt: d.Prompt, Answer: d.Text}
+	q := Question{Where: d.Row.Where(), Row: d.Row.JSON(), HasCells: d.Row.Type("").Is(rows.Cell), Prompt: d.Prompt, Answer: d.Text}
 	switch d.Kind {
 	case rowdecode.PlainText:
 		if d.Tokens != nil {

@@ -61,19 +61,26 @@ func (s Settings) describeNeededColumns(table *columns.Table) string {
 	}
 	layout, names, found := table.Layout(columns.Layouts)
 	remedies := []string{columns.Hint}
+	var settings []string
 	switch {
 	case s.promptsOnly():
 		g := table.Guess(columns.Names{}, true)
 		// Only a bare question is checked: tools and environments may supply what a prompt lacks.
 		found = g.OwnPrompt && g.OwnAnswer && slices.Contains(columns.TaskPrompts[1:], g.Question) && !s.Tools
 		names = columns.Names{Prompt: table.PromptOf(g.Question), Answers: g.Answers}
-		if settings := table.SettingsBesideQuestion(g); found && s.BuiltinRewards && settings != nil {
-			return fmt.Sprintf(": the questions would be asked without column %.40q%s", settings[0], text.Remedies(remedies...))
+		if g.OwnPrompt && g.OwnAnswer && !s.Tools && s.BuiltinRewards {
+			settings = table.SettingsBeside(g.Question)
 		}
 	case s.hasPairs():
 		layout, names, found = table.Layout(columns.PairLayouts)
 	default:
 		remedies = append(remedies, "to train without it, set data.rows to "+layout.Name)
+		if found && layout.Prompt == "prompt" {
+			settings = table.SettingsBeside(layout.Prompt)
+		}
+	}
+	if len(settings) > 0 {
+		return fmt.Sprintf(": the questions would be asked without column %.40q%s", settings[0], text.Remedies(remedies...))
 	}
 	if !found {
 		return ""

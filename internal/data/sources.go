@@ -32,7 +32,7 @@ type Source struct {
 	Loss     string         `yaml:"loss"`
 	LongRows string         `yaml:"long_rows"`
 	BadRows  string         `yaml:"bad_rows"`
-	Include  []string       `yaml:"include"`
+	Include  []string       `yaml:"include" accepts:"string"`
 	Images   SourceImages   `yaml:"images"`
 }
 

@@ -93,6 +93,10 @@ func (c guesser) chooseExamples(ctx context.Context) error {
 				return err
 			}
 		}
+		if settings := set.table.SettingsBeside(layout.Prompt); len(settings) > 0 && own.Rejected == "" && !c.finder.isFixed(set, "rows") {
+			own.Prompt = append(settings, layout.Prompt)
+			return c.adopt(ctx, columns.Guess{Names: own})
+		}
 		return c.auditLayout(ctx, own, layout.Marks...)
 	}
 	g := c.guess(set.names)
@@ -168,8 +172,9 @@ func (c guesser) choosePrompts(ctx context.Context) error {
 		return nil
 	}
 	// A bare question gets its passage and options, unless a Python reward may be what reads them.
-	isBare := slices.Contains(columns.TaskPrompts[1:], g.Question) && !c.finder.usesReward(reward.Python)
-	isComplete := g.Needed == nil && c.set.table.SettingsBesideQuestion(g) == nil
+	lacksSettings := len(c.set.table.SettingsBeside(g.Question)) > 0
+	isBare := (lacksSettings || slices.Contains(columns.TaskPrompts[1:], g.Question)) && !c.finder.usesReward(reward.Python)
+	isComplete := g.Needed == nil && !lacksSettings
 	if g.OwnPrompt && (!c.needsAnswers() || g.OwnAnswer) && (isComplete || !isBare) {
 		own := columns.Names{Prompt: c.set.table.PromptOf(g.Question), Image: g.Image}
 		if c.needsAnswers() || g.HasTask {

@@ -98,18 +98,23 @@ func TestEpisodeFailureEndsAllRanks(t *testing.T) {
 	}
 }
 
-func TestRunStopsIfAllToolCallsFail(t *testing.T) {
+func TestRunStopsWithoutWorkingTool(t *testing.T) {
 	testtier.Full(t)
-	w := agentWork(t, "qwen3", "BODY", "1 / 0")
-	w.Train.GRPO.PromptsPerStep = 8
-	w.Train.GRPO.NumGenerations = 128
-	err := onRanks(w, 1, sharded(fsdp.FullShard), func(ctx context.Context, _ func(), r *Run) error {
-		scriptTurns(r, func(_ decode.Request, turn int) string { return []string{callF, "ok"}[turn] })
-		_, err := r.Train(ctx, &seen{})
-		return err
-	})[0]
-	if failure, ok := errors.AsType[*RewardError](err); !ok || !strings.HasPrefix(failure.Error(), "all 1024 tool calls so far failed") {
-		t.Errorf("got %v", err)
+	for body, want := range map[string]string{
+		"1 / 0":                "all 1024 tool calls so far failed",
+		`return "x " * 10_000`: "all 1024 episodes with tool calls so far ended because their results did not fit",
+	} {
+		w := agentWork(t, "qwen3", "BODY", body)
+		w.Train.GRPO.PromptsPerStep = 8
+		w.Train.GRPO.NumGenerations = 128
+		err := onRanks(w, 1, sharded(fsdp.FullShard), func(ctx context.Context, _ func(), r *Run) error {
+			scriptTurns(r, func(_ decode.Request, turn int) string { return []string{callF, "ok"}[turn] })
+			_, err := r.Train(ctx, &seen{})
+			return err
+		})[0]
+		if failure, ok := errors.AsType[*RewardError](err); !ok || !strings.HasPrefix(failure.Error(), want) {
+			t.Errorf("%s: got %v", body, err)
+		}
 	}
 }
 

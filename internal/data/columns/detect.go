@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 )
 
@@ -42,13 +44,17 @@ func (t *Table) PromptOf(column string) []string {
 	return slices.Concat(prompt, t.spelled(alpacaInputs[2:]), []string{column}, inputs[:min(len(inputs), 1)])
 }
 
-// SettingsBesideQuestion returns the columns with a system prompt or tools, which GRPO's layouts do not read beside a text
-// question. A column "prompt" is taken as complete, as in TRL.
-func (t *Table) SettingsBesideQuestion(g Guess) []string {
-	if !slices.Contains(TaskPrompts[1:], g.Question) || t.column(g.Question).holdsMessages() {
+// SettingsBeside returns the columns with a system prompt or tools, which the layouts do not read beside a prompt that is
+// text. A column "prompt" may be rendered already, so only a system prompt that it lacks counts.
+func (t *Table) SettingsBeside(prompt string) []string {
+	if !slices.Contains(TaskPrompts, prompt) || t.column(prompt).holdsMessages() {
 		return nil
 	}
-	return t.spelled(chat.OptionalColumns)
+	return slices.DeleteFunc(t.spelled(chat.OptionalColumns), func(path string) bool {
+		c := t.column(path)
+		isInstruction := c.most(func(v gjson.Result) bool { return strings.Contains(v.Str, " ") })
+		return prompt == "prompt" && (!c.hasWord([]string{"system"}) || !isInstruction || c.isCopyOf(t.column(prompt)))
+	})
 }
 
 // spelled returns those of names that are columns with a value, as the table spells them.

@@ -13,6 +13,7 @@ type Row struct {
 	SplitHash          uint64 // decides whether the row is held out
 	ImageHash          uint64
 	Chat, HasReasoning bool
+	HasCells           bool
 
 	PromptIDs []int32
 	ImageIDs  []int32 // the first token of each image
@@ -58,6 +59,9 @@ func (r *Row) Append(b []byte) []byte {
 	if r.HasReasoning {
 		flags |= 2
 	}
+	if r.HasCells {
+		flags |= 4
+	}
 	for _, n := range [...]int{int(r.File), len(r.PromptIDs), len(r.ImageIDs), flags} {
 		b = le.AppendUint32(b, uint32(n))
 	}
@@ -96,7 +100,7 @@ func parseRow(b []byte) (r Row, size int, ok bool) {
 	flags := le.Uint32(b[12:])
 	r = Row{
 		File: le.Uint32(b), WordHash: le.Uint64(b[16:]), SplitHash: le.Uint64(b[24:]), ImageHash: le.Uint64(b[32:]),
-		Chat: flags&1 != 0, HasReasoning: flags&2 != 0,
+		Chat: flags&1 != 0, HasReasoning: flags&2 != 0, HasCells: flags&4 != 0,
 	}
 	at := fixedSize + 4*(tokens+images)
 	if at >= len(b) {

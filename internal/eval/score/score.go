@@ -35,12 +35,13 @@ type Answer struct {
 	verbatim  bool
 
 	// An expected answer may accept other replies than its own text.
-	meaning   value    // replies of this value
-	plainOnly bool     // if they are written as a plain number
-	aliases   []Answer // replies that match one of these
-	options   []string // the text of the option with this letter
-	letter    string
-	noCall    bool // any reply in prose
+	meaning     value    // replies of this value
+	plainOnly   bool     // if they are written as a plain number
+	needsDigits bool     // and have the digits of text
+	aliases     []Answer // replies that match one of these
+	options     []string // the text of the option with this letter
+	letter      string
+	noCall      bool // any reply in prose
 }
 
 // Parse reads an answer. The caller removes any reasoning first, since a call in it is only a draft.
@@ -118,7 +119,7 @@ func Match(want, got Answer) bool {
 	case want.options != nil && want.namesOption(got.text):
 		return true
 	case want.meaning.body != "" && (!want.plainOnly || plainNumber.MatchString(got.text)) && want.meaning.equals(parseValueOf(got.text)):
-		return true
+		return !want.needsDigits || digitsOf(want.text) == digitsOf(got.text)
 	}
 	switch want.Kind() {
 	case Calls:

@@ -165,7 +165,7 @@ func (t *Task) acceptEquivalents(x *example, f replyFormat, all *answerSurvey) {
 	case x.Tools != "" && !f.extracts() && (all.expectsCalls || score.IsSentence(x.Answer) || sentenceEnd.MatchString(x.Answer)):
 		x.want = widen(x.want).WithoutCall()
 	default:
-		x.want = widen(x.want).WithOptions(x.options)
+		x.want = widen(x.want).AskedBy(x.UserText).WithOptions(x.options)
 	}
 	x.Tools = ""
 }

@@ -26,6 +26,27 @@ func newScorer(t *testing.T, o Options, questions ...data.Question) (*Scorer, []
 	return s, prompts
 }
 
+func TestCopyOfNumberToConvertIsWrong(t *testing.T) {
+	for _, c := range []struct{ question, answer, right, wrong string }{
+		{"Simplify 92/524.", "23/131", `23/131 \frac{23}{131}`, "92/524 46/262"},
+		{`Reduce $\frac{10}{20}$.`, `\frac{1}{2}`, "1/2", "10/20 0.5"},
+		{"Write 3/4 as a decimal.", "0.75", "0.75 .750", "3/4"},
+		{"Write 0.25 as a fraction.", "1/4", "1/4", "0.25 25/100"},
+		{"Simplify 12/4.", "3", "3 3.0", "12/4"},
+		{"What is 1/4 + 1/4?", "1/2", "1/2 2/4 0.5", "1/4"},
+		{"Which is reduced, 2/4 or 1/2?", "1/2", "1/2 0.5", "1"},
+	} {
+		s, prompts := newScorer(t, Options{Marker: score.Boxed}, data.Question{UserText: c.question, Answer: c.answer})
+		for replies, want := range map[string]bool{c.right: true, c.wrong: false} {
+			for reply := range strings.FieldsSeq(replies) {
+				if got := s.task.isRight(s.example(prompts[0]), `\boxed{`+reply+"}"); got != want {
+					t.Errorf("%s %s: got %t", c.question, reply, got)
+				}
+			}
+		}
+	}
+}
+
 func TestScorer(t *testing.T) {
 	lastNumber, boxed := Options{Marker: score.LastNumber}, Options{Marker: score.Boxed}
 	pattern := func(text string) Options { return Options{Marker: score.Tags, Pattern: regexp.MustCompile(text)} }

@@ -12,7 +12,7 @@ const AutoMarker = "auto"
 
 // Settings configure the measurement of accuracy on prompts with known answers.
 type Settings struct {
-	Path        []string `yaml:"path" input:"task" default:"[]" help:"Files of prompts and answers; empty disables task evaluation, unless held_out is set. Rows with a choices column are scored by likelihood, others by exact match."`
+	Path        []string `yaml:"path" accepts:"string" input:"task" default:"[]" help:"Files of prompts and answers; empty disables task evaluation, unless held_out is set. Rows with a choices column are scored by likelihood, others by exact match."`
 	Prompt      string   `yaml:"prompt" default:"" help:"Jinja template of the prompt, also of held-out rows; empty uses data.template.prompt."`
 	Answer      string   `yaml:"answer" default:"" help:"Jinja template of the answer, also of held-out rows; empty uses data.template.completion."`
 	Limit       int      `yaml:"limit" default:"0" min:"0" help:"Evaluate a fixed random sample of this many rows; 0 evaluates all."`

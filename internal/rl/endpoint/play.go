@@ -45,7 +45,7 @@ func (s *Server) Play(ctx context.Context, f Function, episodes []Options) *Roun
 				r.err = fmt.Errorf("%s: %w", p.Where, err)
 				return
 			}
-			start := reward.Start{Where: p.Where, Prompt: messages, Row: p.Row, Seed: session.GroupSeed}
+			start := reward.Start{Where: p.Where, Prompt: messages, Row: p.Row, HasCells: p.HasCells, Seed: session.GroupSeed}
 			players[i] = reward.Player{Start: start, URL: s.URL, Key: session.key, Client: session}
 		}
 		r.err = f.Play(ctx, players)

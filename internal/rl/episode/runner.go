@@ -56,7 +56,8 @@ func (r *Runner) Begin(ctx context.Context, starts []Start) ([]Episode, error) {
 	episodes, resets := make([]Episode, len(starts)), make([]reward.Start, len(starts))
 	for i, s := range starts {
 		episodes[i] = Single(s.Prompt, decode.Reply{})
-		resets[i] = reward.Start{Where: s.Prompt.Where, Prompt: s.Prompt.Input, Row: s.Prompt.Row, Seed: s.ResetSeed}
+		p := s.Prompt
+		resets[i] = reward.Start{Where: p.Where, Prompt: p.Input, Row: p.Row, HasCells: p.HasCells, Seed: s.ResetSeed}
 	}
 	if r.Tools == nil || len(starts) == 0 {
 		return episodes, nil

@@ -235,6 +235,7 @@ func (g *Grader) completions(episodes []episode.Episode) []reward.Completion {
 		c := reward.Completion{
 			Where: p.Where, Prompt: p.Input, Row: p.Row, Text: g.text(last), Rendered: p.Prompt, Answer: cmp.Or(p.Answer, p.ToolCalls),
 		}
+		c.HasCells = p.HasCells
 		c.Episode = i
 		c.IDs = append([]int32{}, e.IDs...) // an episode without calls has none, which is not None
 		c.Transcript = g.text(e.Reply)

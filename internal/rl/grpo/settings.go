@@ -14,9 +14,9 @@ import (
 
 // Settings are the keys of train.grpo. Keys that TRL has keep its meaning.
 type Settings struct {
-	Rewards        []string      `yaml:"rewards" input:"code" resume:"fixed" default:"[]" help:"Reward functions: built-in names, such as answer, or Python functions and classes written for TRL, verl, EasyR1 or ms-swift, as FILE.py:NAME."`
+	Rewards        []string      `yaml:"rewards" accepts:"string" input:"code" resume:"fixed" default:"[]" help:"Reward functions: built-in names, such as answer, or Python functions and classes written for TRL, verl, EasyR1 or ms-swift, as FILE.py:NAME."`
 	RewardWeights  []float64     `yaml:"reward_weights" resume:"fixed" default:"[]" help:"Weight of each reward function in the sum; empty gives each a weight of 1."`
-	RewardFiles    []string      `yaml:"reward_files" input:"code_files" resume:"free" default:"[]" help:"Modules, data files and directories that the Python rewards need. They are uploaded with the job."`
+	RewardFiles    []string      `yaml:"reward_files" accepts:"string" input:"code_files" resume:"free" default:"[]" help:"Modules, data files and directories that the Python rewards need. They are uploaded with the job."`
 	RewardPackages []string      `yaml:"reward_packages" input:"packages" resume:"free" default:"[]" help:"pip requirements and local wheels that Ray installs for the Python rewards. Wheels are uploaded with the job. A local run installs nothing."`
 	RewardTimeout  time.Duration `yaml:"reward_timeout" resume:"free" default:"5m" min:"1ms" help:"Time after which one call of a Python reward function is killed."`
 	// RewardArguments is a JSON object, or empty.
@@ -45,7 +45,7 @@ type Settings struct {
 	MaxSamplingRounds       int     `yaml:"max_sampling_rounds" resume:"fixed" default:"1" min:"1" max:"64" help:"Rounds of sampling in a rollout. Each round after the first replaces the groups with equal rewards by groups for other prompts, as in DAPO; 1 replaces none."`
 	Advantages              string  `yaml:"advantages" input:"code" resume:"fixed" default:"" help:"A Python function, as FILE.py:FUNCTION, that replaces the built-in advantages. It gets one scored group, and returns a number for each completion or for each token."`
 
-	Tools                    []string      `yaml:"tools" input:"code" resume:"fixed" default:"[]" help:"Python functions that the model may call, written for TRL, as FILE.py:FUNCTION. They run the model's arguments without a sandbox."`
+	Tools                    []string      `yaml:"tools" accepts:"string" input:"code" resume:"fixed" default:"[]" help:"Python functions that the model may call, written for TRL, as FILE.py:FUNCTION. They run the model's arguments without a sandbox."`
 	EnvironmentFactory       string        `yaml:"environment_factory" input:"code" resume:"fixed" default:"" help:"An environment written for TRL, as FILE.py:NAME: a class, a function that returns an instance, or a dictionary of those. Its public methods are tools."`
 	MaxToolCallingIterations int           `yaml:"max_tool_calling_iterations" resume:"fixed" default:"-1" min:"-1" help:"Maximum turns of an episode whose calls are run; -1 leaves only the limit of max_completion_length, and 0 runs no tool."`
 	ToolTimeout              time.Duration `yaml:"tool_timeout" resume:"free" default:"1m" min:"1ms" help:"Time after which one call of a tool is interrupted, and gives an error as its result."`

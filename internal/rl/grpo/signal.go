@@ -16,6 +16,7 @@ type signalCheck struct {
 	steps, episodes    int
 	hasGradient        bool
 	calls, failedCalls float64
+	calling, dropping  int // episodes with calls, and those that ended because results did not fit
 }
 
 // checkSignal returns an episode.CodeError on all ranks if the run's rollouts so far, of which r is the latest, had no
@@ -31,12 +32,19 @@ func (t *Trainer) checkSignal(r *Rollout) error {
 	if t.functions.HasTools() {
 		c.calls += total(r.scores.counts[toolCalls])
 		c.failedCalls += total(r.scores.counts[toolFailures])
+		for _, calls := range r.scores.counts[toolCalls] {
+			c.calling += min(int(calls), 1)
+		}
+		c.dropping += int(total(r.scores.counts[resultLimited]))
 	}
 	var err error
 	switch {
 	case c.calls >= minJudged && c.failedCalls == c.calls:
 		err = fmt.Errorf("all %.0f tool calls so far failed, and completions.jsonl has their errors%s", c.calls,
 			text.Remedies("fix the tool", "fine-tune the model on a few calls first"))
+	case c.calling >= minJudged && c.dropping >= c.calling:
+		err = fmt.Errorf("all %d episodes with tool calls so far ended because their results did not fit%s", c.calling,
+			text.Remedies("return shorter results", "raise train.grpo.max_completion_length"))
 	case c.episodes >= minJudged && !c.hasGradient:
 		err = fmt.Errorf("nothing is learned, because none of the first %d replies had an advantage over its group%s", c.episodes, text.Remedies(
 			"check the rewards against the replies in completions.jsonl", "raise train.grpo.max_completion_length if those are cut off",

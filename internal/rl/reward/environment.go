@@ -23,11 +23,12 @@ var releaseLimit = 5 * time.Minute
 
 // Start is the row with which an episode begins.
 type Start struct {
-	Where   string `json:"-"` // this and the next two are as in Completion
-	Prompt  string `json:"prompt"`
-	Row     string `json:"row"`
-	Seed    uint64 `json:"seed"`    // of Python's random number generators
-	Factory string `json:"factory"` // set by Reset: the key in a dictionary of environments
+	Where    string `json:"-"` // this and the next three are as in Completion
+	Prompt   string `json:"prompt"`
+	Row      string `json:"row"`
+	HasCells bool   `json:"has_cells"`
+	Seed     uint64 `json:"seed"`    // of Python's random number generators
+	Factory  string `json:"factory"` // set by Reset: the key in a dictionary of environments
 }
 
 // episodeOutcome is the worker's report on the reset or the get_reward of one episode.

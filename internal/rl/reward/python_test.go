@@ -37,6 +37,26 @@ var twoGroups = []Completion{
 	{Where: "q.jsonl:2", Prompt: `"Two?"`, Row: `{"n": 2}`, Text: "four", IDs: []int32{7, 7, 7, 7}},
 }
 
+func TestCSVCellsActAsTextAndAsValues(t *testing.T) {
+	enterProject(t, map[string]string{"r.py": `
+import copy, json, math
+def f(completions, a, b, price, flag, name, **_):
+    assert a[1] != 3 and type(name[0]) is str
+    a, b, price, flag = a[0], b[0], price[0], flag[0]
+    assert a == "3" and a == 3 and 3.0 == a and not a != 3 and a != "03" and a in {"3"} and a.strip() == "3"
+    assert (a + b, a * b, 1 - a, a / 2, b % a, -a, sum([a, b]), max(a, b)) == (13, 30, -2, 1.5, 1, -3, 13, "10")
+    assert (a + "!", "#" + a, "x" * a, "%s %d" % (a, b), "%s" % price) == ("3!", "#3", "xxx", "3 10", "1.50")
+    assert (f"{price} {price:.1f}", json.dumps(a), list(range(a)), copy.deepcopy(a)) == ("1.50 1.5", '"3"', [0, 1, 2], 3)
+    assert math.isclose(price, 1.5) and round(price, 1) == 1.5 and not flag and flag == "False" and flag == False
+    return [1, 1]
+`})
+	row := `{"a": "3", "b": "10", "price": "1.50", "flag": "False", "name": "fig"}`
+	got := scoresOf(t, open(t, Options{}, "r.py:f"), 0, []Completion{{Prompt: `"Hi"`, Row: row, HasCells: true}, {Prompt: `"Hi"`, Row: row}})
+	if got != "[[1 1]]" {
+		t.Errorf("got %s", got)
+	}
+}
+
 func TestPythonArguments(t *testing.T) {
 	enterProject(t, map[string]string{"r.py": `
 import os, sys

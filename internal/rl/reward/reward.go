@@ -72,6 +72,8 @@ type Completion struct {
 	Row    string  `json:"row"`    // all columns, as a JSON object
 	Text   string  `json:"text"`   // of the last turn, without special tokens
 	IDs    []int32 `json:"ids"`    // with the stop token
+	// HasCells is data.Question.HasCells.
+	HasCells bool `json:"has_cells"`
 	// Transcript is the text of all turns and tool results, without special tokens. Verbatim is Text with them.
 	Transcript string `json:"-"`
 	Verbatim   string `json:"-"`

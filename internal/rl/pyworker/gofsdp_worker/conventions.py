@@ -17,6 +17,7 @@ from .calls import call_each
 from .errors import RewardError, describe_exception
 from .importer import find_object
 from .messages import BatchRequest, Completion, LoadRewardRequest, Result, ScoreRequest
+from .rows import load_row
 from .values import Arguments, Function, signature, to_list
 from .wrappers import describe_wrapper
 
@@ -38,7 +39,7 @@ def to_completion(completion: Completion, prompt: Any) -> Any:
 def trl_arguments(worker: Worker, request: BatchRequest) -> Arguments:
     """Follows GRPOTrainer._calculate_rewards."""
     batch, run = request["batch"], request["run"]
-    rows = [json.loads(c["row"] or "{}") for c in batch]
+    rows = [load_row(c) for c in batch]
     columns = dict.fromkeys([*(run["columns"] or []), *(name for row in rows for name in row)])
     arguments: Arguments = {
         name: [row.get(name) for row in rows] for name in columns if name not in ("prompt", "completion")
@@ -94,7 +95,7 @@ def verl_calls(_: Worker, request: ScoreRequest) -> list[Arguments]:
     """Follows NaiveRewardManager. Its num_turns counts the prompt too."""
     calls = []
     for i, completion in enumerate(request["batch"]):
-        row = json.loads(completion["row"] or "{}")
+        row = load_row(completion)
         extra_info = row.get("extra_info") or {}
         if isinstance(extra_info, dict):
             extra_info.update(num_turns=completion["turns"] + 1, rollout_reward_scores={})
@@ -125,7 +126,7 @@ def easyr1_arguments(_: Worker, request: ScoreRequest) -> Arguments:
             "response": request["replies"][i],
             "response_length": len(completion["ids"] or []),
             "ground_truth": json.loads(request["ground_truths"][i]),
-            **image_sizes(json.loads(completion["row"] or "{}")),
+            **image_sizes(load_row(completion)),
         }
         for i, completion in enumerate(request["batch"])
     ]

@@ -27,6 +27,7 @@ from .channel import send
 from .errors import RewardError, describe_failure
 from .generators import seed_generators
 from .messages import GetRewardRequest, LoadEnvironmentRequest, ResetRequest, Result, Start
+from .rows import load_row
 from .scheduler import Call, Scheduler
 from .values import accepted_arguments, to_number
 
@@ -251,7 +252,7 @@ class Environments:
         return describe_failure(error, self.entry, self.worker.index, quiet)
 
     def row_of(self, start: Start, columns: list[str]) -> dict[str, Any]:
-        row: dict[str, Any] = dict.fromkeys(columns) | json.loads(start["row"] or "{}")
+        row: dict[str, Any] = dict.fromkeys(columns) | load_row(start)
         if self.by_column:
             del row["environment"]
         prompt = json.loads(start["prompt"] or "null")

@@ -16,6 +16,7 @@ class Run(TypedDict):
 class Completion(TypedDict):
     prompt: str
     row: str
+    has_cells: bool
     text: str
     ids: list[int] | None
     turns: int
@@ -27,6 +28,7 @@ class Completion(TypedDict):
 class Start(TypedDict):
     prompt: str
     row: str
+    has_cells: bool
     seed: int
     factory: str
 

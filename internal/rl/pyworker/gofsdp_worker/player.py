@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import inspect
-import json
 import os
 import reprlib
 import resource
@@ -21,6 +20,7 @@ from .client import Model
 from .errors import RewardError, describe_failure
 from .messages import Activity, LoadEpisodeRequest, PlayRequest, Result
 from .processes import Leftovers
+from .rows import load_row
 from .scheduler import Call, Scheduler
 from .senders import Senders
 from .threads import Threads
@@ -104,7 +104,7 @@ class Player:
         self.senders.begin_rollout({call.model.api_key.encode(): call for call in self.running.values()})
         self.polled = self.read_clocks()
         for index, player in enumerate(request["players"] or []):
-            row = dict.fromkeys(request["run"]["columns"] or []) | json.loads(player["row"] or "{}")
+            row = dict.fromkeys(request["run"]["columns"] or []) | load_row(player)
             call = self.running[index]
             function = functools.partial(self.function, row, call.model)
             self.scheduler.start(call, function if self.is_async else functools.partial(self.threads.run, function))
