@@ -246,6 +246,16 @@ func TestTokenRowsGiveTheirThinkingMode(t *testing.T) {
 	}
 }
 
+// Scripts for Qwen3 often write ChatML themselves, without the think block that its template adds.
+func TestTokenRowsWithoutThinkBlockKeepSystemPrompt(t *testing.T) {
+	const prompt = "<|im_start|>system\nName a fruit.<|im_end|>\n<|im_start|>user\nLot?<|im_end|>\n<|im_start|>assistant\n"
+	o := Options{Tokenizer: baseTokenizer(t, hubmodel.ThinkingTemplate("latest"))}
+	d, _ := openLogged(t, rowSettings(t, "ids.jsonl", tokenRow(o.Tokenizer, prompt+"[fig<|im_end|>]")), o)
+	if got := d.Requests(); got.System != "Name a fruit." || !strings.HasPrefix(got.Example, `{"prompt":`) {
+		t.Errorf("got %+v, want the system prompt, and the row's own text as the example", got)
+	}
+}
+
 func TestStopTokensEndReplies(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, "")}
 	s := rowSettings(t, "ids.jsonl", tokenRow(o.Tokenizer, "Lot: [fig;]"))

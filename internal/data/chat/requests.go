@@ -108,7 +108,8 @@ func (s *RequestSampler) HasRendered() bool {
 	return slices.ContainsFunc(s.rows, func(r sampledRow) bool { return IsChatML(r.prompt) })
 }
 
-// recoverChats replaces the rendered prompts with the chats from which t makes them.
+// recoverChats replaces the rendered prompts with the chats from which t makes them. If t would add other text, such as
+// a think block, a prompt remains the example of a request, but its system prompt and questions still count.
 func (s *RequestSampler) recoverChats(t *Template) {
 	for i, r := range s.rows {
 		if t == nil || !IsChatML(r.prompt) || strings.Contains(r.prompt, ImagePad) || strings.Contains(r.prompt, VideoPad) {
@@ -116,6 +117,9 @@ func (s *RequestSampler) recoverChats(t *Template) {
 		}
 		if c, ok := t.recoverRequest(r.prompt); ok {
 			s.rows[i] = sampleChat(c, len(c.Messages)-1)
+		} else if messages := ParseChatML(r.prompt); len(messages) > 1 && messages[len(messages)-1].Role == Assistant {
+			s.rows[i] = sampleChat(Conversation{Messages: messages}, len(messages)-1)
+			s.rows[i].prompt, s.rows[i].conversation = r.prompt, ""
 		}
 	}
 }
