@@ -81,7 +81,8 @@ func (vc valueChooser) check(ctx context.Context, log func(string, ...any)) erro
 	if len(vc.todo) > 0 {
 		return nil
 	}
-	if err := cmp.Or(vc.checkRecipeWarmup(), vc.binding.Check(), vc.checkWarmup()); err != nil {
+	vc.fitRecipeWarmup()
+	if err := cmp.Or(vc.binding.Check(), vc.checkWarmup()); err != nil {
 		return exit.User(err)
 	}
 	return exit.User(vc.checkCacheTokens())

@@ -243,10 +243,10 @@ func (vc valueChooser) verifyRecipe(ctx context.Context) error {
 	return exit.User(vc.imported.Verify(ctx, train.Work{Model: vc.cfg.Model, Data: vc.cfg.Data, Train: vc.cfg.Train}))
 }
 
-// checkRecipeWarmup is checkWarmup in the recipe's terms.
-func (vc valueChooser) checkRecipeWarmup() error {
-	if vc.imported == nil || vc.Volume.Sampled {
-		return nil
+// fitRecipeWarmup fits the recipe's warm-up to the steps that its epochs give.
+func (vc valueChooser) fitRecipeWarmup() {
+	if vc.imported != nil && !vc.Volume.Sampled && vc.cfg.Train.Warmup > vc.Steps {
+		vc.imported.FitWarmup(vc.Steps)
+		vc.applyRecipe()
 	}
-	return vc.imported.CheckWarmup(vc.Steps)
 }

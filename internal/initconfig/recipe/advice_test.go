@@ -32,7 +32,7 @@ func advisedSettings(t *testing.T, command, key string) (o initconfig.Options) {
 	return o
 }
 
-func TestAdviceForLongWarmupKeepsRates(t *testing.T) {
+func TestLongWarmupKeepsRates(t *testing.T) {
 	testtier.Long(t)
 	enterFixture(t)
 	const optim = " actor_rollout_ref.actor.optim."
@@ -44,7 +44,7 @@ func TestAdviceForLongWarmupKeepsRates(t *testing.T) {
 		{swift + "--learning_rate 1e-4 --warmup_steps 20 --max_steps 5", "warmup_steps", 20},
 		{verl + "trainer.total_epochs=1" + optim + "lr=1e-4" + optim + "lr_warmup_steps=10", optim[1:] + "lr_warmup_steps", 20},
 	} {
-		s := expect(t, c.command, advisedSettings(t, c.command, c.key), "").Train
+		s := expect(t, c.command, onGPUs(1), "", c.key+": the run of ").Train
 		for step := range max(s.Warmup, 1) {
 			if got, want := s.Rate(step, s.Warmup), 1e-4*float64(step+1)/c.warmup; math.Abs(got-want) > 1e-5*want {
 				t.Errorf("%s: step %d has the rate %g, want %g", c.command, step, got, want)

@@ -1,6 +1,7 @@
 package recipe
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 
@@ -85,6 +86,9 @@ func (r *Recipe) checkDeepSpeedConfig(key, file string, config *value, b batch) 
 		if got := field.of.fieldText(field.name); got != "" && got != "auto" && !trainerkeys.Equal(got, want) {
 			r.refuse(key, "%s sets %s to %.40s, and the arguments give %s; write auto there", file, field.name, got, want)
 		}
+	}
+	if size := config.field("tensor_parallel").fieldText("autotp_size"); !slices.Contains([]string{"", "0", "1"}, size) {
+		r.refuse(key, "in %s, autotp_size makes %.20s GPUs share a batch; remove it there, and divide --recipe-gpus by it", file, size)
 	}
 	if kind := optimizer.fieldText("type"); kind != "" && !strings.EqualFold(kind, "AdamW") {
 		r.refuse(key, "%s has its own optimizer, %.40s; gofsdp's is always AdamW", file, kind)

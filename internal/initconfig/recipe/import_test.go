@@ -120,7 +120,6 @@ func TestRefusals(t *testing.T) {
 		factory + "--deepspeed own.json":            "own.json sets train_batch_size to 64, and the arguments give 8",
 		factory + "--lora_target lm_head":           "lm_head cannot get an adapter",
 		factory + "--cutoff_len many":               `cutoff_len: expected a number, found "many"`,
-		factory + "--warmup_steps 500":              "train.warmup",
 		swift + "--dataset owner/name":              "ModelScope",
 		swift + "--loss_scale hermes":               "weights tokens",
 		trl + "--loss_type dft":                     "always the cross-entropy",

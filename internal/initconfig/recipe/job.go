@@ -1,7 +1,6 @@
 package recipe
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -125,7 +124,8 @@ func (j *Job) Schedule(train, heldOut, packs int) error {
 		rows = train + heldOut - roundUp(share*float64(train+heldOut)) // the trainer holds out an exact share
 	}
 	j.schedule(rows)
-	return cmp.Or(j.CheckWarmup(int(j.number("train.steps"))), j.recipe.refusal())
+	j.FitWarmup(int(j.number("train.steps")))
+	return j.recipe.refusal()
 }
 
 // CheckSharedPrompts names GRPO's training prompts that the validation rows have too, which the run leaves out.
@@ -145,21 +145,21 @@ func (j *Job) CheckSharedPrompts(rows *rowcount.Counts) {
 	}
 }
 
-// CheckWarmup refuses the recipe's warm-up if it is longer than the steps that gofsdp takes, which are 0 if unknown.
-func (j *Job) CheckWarmup(steps int) error {
+// FitWarmup shortens a warm-up that is longer than the steps that gofsdp takes, which are 0 if unknown.
+// It lowers the peak rates in proportion, so each step keeps its rate.
+func (j *Job) FitWarmup(steps int) {
 	r, warmup := j.recipe, int(j.number("train.warmup"))
 	if _, isReplaced := r.options.Set["train.warmup"]; isReplaced || steps == 0 || warmup <= steps {
-		return nil
+		return
 	}
-	flags := fmt.Sprint("--set train.warmup=", steps)
+	r.set("train.warmup", steps, fmt.Sprintf("the whole run, which is shorter than the %d steps of %s", warmup, j.warmupKey))
 	for _, key := range []string{"train.lr", "train.vision.lr", "train.min_lr"} {
 		if rate := j.number(key); rate > 0 {
-			flags += fmt.Sprintf(" --set %s=%.6g", key, rate*float64(steps)/float64(warmup))
+			r.set(key, rate*float64(steps)/float64(warmup), fmt.Sprintf("the recipe's %g × %d / %d steps of warm-up", rate, steps, warmup))
 		}
 	}
-	r.fail(j.warmupKey, "a warm-up of %d steps is longer than the run of %d, so the rate never reaches its peak; "+
-		"lower it, or for the same rates add before the --: %s", warmup, steps, flags)
-	return r.refusal()
+	r.differs(j.warmupKey, "the run of %d steps ends within the warm-up of %d, as in %s, so train.lr is the rate of the last step",
+		steps, warmup, r.trainer.Name)
 }
 
 // Header returns the comment lines that start the config.

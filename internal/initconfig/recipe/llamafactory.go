@@ -146,7 +146,7 @@ func (l llamaFactory) carryParts(r *Recipe) {
 			rankKey: "lora_rank", alphaKey: "lora_alpha", targetsKey: "lora_target", dropoutKey: "lora_dropout", targets: targets,
 			alpha: cmp.Or(r.number("lora_alpha"), 2*r.number("lora_rank")), rankStabilized: r.flag("use_rslora"),
 		})
-		r.addParts("train.unfreeze", "additional_target", r.commaList("additional_target")...)
+		r.addSavedModules("additional_target", r.commaList("additional_target"))
 		if r.flag("resize_vocab") && !r.isSet("additional_target") || l.addsTokens(r) && !r.isSet("additional_target") {
 			r.addParts("train.unfreeze", "resize_vocab", "embed_tokens", "lm_head")
 		}

@@ -120,6 +120,8 @@ func TestKeysThatShareBatches(t *testing.T) {
 	enterFixture(t)
 	expectRefusal(t, swift+`--deepspeed_autotp_size 4 --accelerator_config '{"split_batches":true}'`, onGPUs(8),
 		"how many GPUs share a batch", "split_batches makes")
+	writeFile(t, "autotp.json", `{"tensor_parallel": {"autotp_size": 2}}`)
+	expectRefusal(t, factory+"--deepspeed autotp.json", onGPUs(8), "autotp_size makes 2 GPUs share a batch")
 	expect(t, "torchrun --nnode 2 --nproc 2 -m llamafactory.cli "+strings.TrimPrefix(factory, "llamafactory-cli "),
 		initconfig.Options{}, "", "4 GPUs")
 }

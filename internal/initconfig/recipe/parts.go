@@ -134,6 +134,21 @@ func (r *Recipe) addParts(ours, key string, names ...string) {
 	r.setParts(ours, key, patterns)
 }
 
+// addSavedModules unfreezes the modules whose names end with any of the suffixes, as modules_to_save does in the releases
+// of PEFT that LLaMA-Factory and ms-swift accept. There, norm also names input_layernorm and q_norm.
+func (r *Recipe) addSavedModules(key string, suffixes []string) {
+	names := slices.Clone(suffixes)
+	for _, p := range r.model.Config.Params() {
+		parts := strings.Split(p.Name, ".")
+		module := parts[len(parts)-2]
+		isSaved := slices.ContainsFunc(suffixes, func(suffix string) bool { return strings.HasSuffix(module, suffix) })
+		if isSaved && !slices.Contains(names, module) {
+			names = append(names, module)
+		}
+	}
+	r.addParts("train.unfreeze", key, names...)
+}
+
 // setParts is addParts for our own patterns.
 func (r *Recipe) setParts(ours, key string, patterns []string) {
 	if patterns == nil {

@@ -138,3 +138,39 @@ func TestLLaMAFactoryRemovesReasoningWithoutThinking(t *testing.T) {
 		t.Errorf("the trained text is %q", text)
 	}
 }
+
+func TestSwiftPairsOfTurnsKeepEarlierThinkBlocks(t *testing.T) {
+	enterFixture(t)
+	writeChats(t, "pairs.jsonl", "conversation", object{"human": "One?", "assistant": "Fig."}, object{"human": "Two?", "assistant": "Nut."})
+	expect(t, "swift sft --model Qwen3-tiny --template qwen3 --dataset pairs.jsonl", onGPUs(1), "", "Fig.<|im_end|>", "run-template.jinja")
+}
+
+func TestPretrainingReadsTextFile(t *testing.T) {
+	enterFixture(t)
+	writeFile(t, "data/wiki.txt", strings.Repeat("A line of the corpus.\n", 200))
+	writeFile(t, "data/dataset_info.json", `{"wiki": {"file_name": "wiki.txt", "columns": {"prompt": "text"}}}`)
+	command := factory + "--stage pt --dataset wiki --cutoff_len 32 --max_samples 1000 "
+	got := expect(t, command, onGPUs(1), "data.sequence_length=32", "data/wiki.txt is trained whole")
+	if text := trainedText(t, got); !strings.Contains(text, "line of") {
+		t.Errorf("the run trains %q", text)
+	}
+	expectRefusal(t, command+"--packing false", onGPUs(1), "write it as JSONL")
+}
+
+func TestSavedModulesMatchBySuffix(t *testing.T) {
+	enterFixture(t)
+	for _, command := range []string{factory + "--additional_target norm", swift + "--modules_to_save all-norm"} {
+		got := expect(t, command, onGPUs(1), "")
+		if names := strings.Join(got.Train.Unfreeze, " "); names != "norm input_layernorm post_attention_layernorm" {
+			t.Errorf("%s trains %s", command, names)
+		}
+	}
+}
+
+func TestTRLPairsWithQuestionColumnAreNamed(t *testing.T) {
+	enterFixture(t)
+	writeRows(t, "orca/train.jsonl", func(i int) object {
+		return object{"question": strings.Repeat("?", i+1), "chosen": "Fig", "rejected": "No"}
+	})
+	expect(t, "trl dpo --model_name_or_path Qwen2.5-tiny --dataset_name orca", onGPUs(1), "", "TRL reads only chosen and rejected")
+}

@@ -89,14 +89,24 @@ func (r *Recipe) survey(ctx context.Context, d *dataset) error {
 		}
 	}
 	if d.rows.count == 0 {
-		s.MaxBytes = 1
-		if _, err := data.Texts(ctx, s); err != nil {
-			return err
-		}
-		return errors.New(d.path + " has no rows with columns")
+		return r.surveyText(ctx, d, s)
 	}
 	sampler := sample.From(ctx)
 	d.rows.partial = sampler != nil && (sampler.HasRemote() || storedSize(s.Path) > sampler.Local)
+	return nil
+}
+
+// surveyText accepts a dataset without columns if it is plain text that the recipe packs.
+func (r *Recipe) surveyText(ctx context.Context, d *dataset, s data.Settings) error {
+	if _, err := data.Texts(ctx, s); err != nil {
+		return err
+	}
+	if !r.job.limit.packs {
+		return errors.New(d.path + ` has no rows with columns; to train each line as a row, write it as JSONL with the column "text"`)
+	}
+	d.rows.count, d.rows.columns["text"] = 1, columnFacts{filled: 1}
+	r.differs(d.key, "%s is trained whole, with one end token per file, whereas %s makes a row of each line", d.path, r.trainer.Name)
+	d.first, d.sample = 0, 0
 	return nil
 }
 
@@ -187,7 +197,9 @@ func (f *rowFacts) addCell(name string, cell gjson.Result) {
 			f.addText(item.Get("1"))
 		} else if item.IsObject() {
 			f.addMessage(item)
-			if chat.RoleOf(item) != chat.System {
+			if item.Get("assistant").Exists() { // one of ms-swift's pairs of human and assistant
+				messages += 2
+			} else if chat.RoleOf(item) != chat.System {
 				messages++
 			}
 		}

@@ -296,10 +296,10 @@ func (s swift) carryParts(r *Recipe) {
 			alpha: r.number("lora_alpha"), rankStabilized: r.flag("use_rslora"),
 		})
 		saved := r.list("modules_to_save")
-		if i := slices.Index(saved, "all-embedding"); i >= 0 {
-			saved[i] = "embed_tokens"
+		for i, name := range saved {
+			saved[i] = cmp.Or(map[string]string{"all-embedding": "embed_tokens", "all-norm": "norm"}[name], name)
 		}
-		r.addParts("train.unfreeze", "modules_to_save", saved...)
+		r.addSavedModules("modules_to_save", saved)
 		if targets != nil { // the keys for freezing apply only to all-linear
 			vision.encoder, vision.merger, vision.decoder, vision.adapts = false, false, true, hasNameIn(targets)
 		}

@@ -171,6 +171,8 @@ func (t trl) carryData(ctx context.Context, r *Recipe, evaluates bool) bool {
 			r.noteUnreadColumns(d, "tools", "chat_template_kwargs")
 			r.noteReplyTokens()
 			t.noteShapes(r, d)
+		} else if r.is(trainerkeys.DPO) && !r.namesColumns() && !d.rows.has("prompt") && len(d.rows.columns) > 2 {
+			r.differs(d.key, "%s has no column prompt, so TRL reads only chosen and rejected, whereas a question in another column is used here", d.path)
 		}
 	}
 	r.set("data.template.chat", false, "text gets no chat template, as in TRL")
