@@ -3,6 +3,7 @@
 package boxes
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
@@ -66,6 +67,7 @@ func Parse(text string) (boxes []Box, points []Point) {
 	if len(shapes) == 0 {
 		return nil, nil
 	}
+	shapes = joinCorners(shapes)
 	starts := make([]int, len(shapes))
 	for i, s := range shapes {
 		starts[i] = s.Start()
@@ -78,18 +80,58 @@ func Parse(text string) (boxes []Box, points []Point) {
 		if s.IsPoint() {
 			points = append(points, Point{labels[i], s.numbers[0].value, s.numbers[1].value})
 		} else if b, isBox := s.Box(); isBox {
-			b.Label = labels[i]
+			b.Label = cmp.Or(labels[i], nameBeforeBox(text[:starts[i]]))
 			boxes = append(boxes, b)
 		}
 	}
 	return boxes, points
 }
 
+// lastCorners has the name of a box's last corner, by that of its first.
+var lastCorners = map[string]string{"min": "max", "0": "1", "1": "2", "first edge": "last edge", "top_left": "bottom_right"}
+
+// joinCorners makes one box of two points such as xmin, ymin and xmax, ymax.
+func joinCorners(shapes []Shape) (joined []Shape) {
+	for _, s := range shapes {
+		if n := len(joined) - 1; n >= 0 && s.IsPoint() && joined[n].IsPoint() && s.corner != "" && lastCorners[joined[n].corner] == s.corner {
+			joined[n].numbers = slices.Concat(joined[n].numbers, s.numbers)
+		} else {
+			joined = append(joined, s)
+		}
+	}
+	return joined
+}
+
+// listedName matches up to three words that begin a line or an item, and that only the bracket of a box follows.
+var listedName = lazyregexp.New(`(?:^|[\n\])>,;] *)(?:[-*] |\d+\. )?(\pL[\pL\d_-]*(?: [\pL\d_-]+){0,2}):? ?[\[(]+$`)
+
+// nameBeforeBox returns the cat of "cat [1, 2, 3, 4]", unless the words only announce the box.
+func nameBeforeBox(before string) string {
+	m := listedName.FindStringSubmatch(lastBytes(before))
+	if m == nil || announcesPoint(m[1]) || parseName(m[1]).role != unknownName || slices.Contains(linkingWords, lastWord(m[1])) {
+		return ""
+	}
+	return strings.TrimPrefix(m[1], "and ")
+}
+
 // reference matches a label of Qwen-VL or Qwen2-VL, which applies to the boxes after it.
-var reference = lazyregexp.New(`(?:<ref>|<\|object_ref_start\|>)([^<]*)<`)
+var reference = lazyregexp.New(`(?:<ref>|<\|ref\|>|<\|object_ref_start\|>)([^<]*)<`)
 
 // classKey matches the other keys under which an object has its class or its action.
 var classKey = lazyregexp.New(`(?i)^(?:name|(?:\w+_)?(?:action|category|class|cls|label|type)(?:_id|_name)?)$`)
+
+// remarkKey matches the keys of texts that a right reply may word otherwise.
+var remarkKey = lazyregexp.New(`(?i)desc|caption|sentence|summary|expla|reason|thought|think|comment|note|confid|(?:^|_)id$|image|file`)
+
+// isClass reports whether a member of a JSON object tells what its box is: by its key, or as any short text.
+func isClass(key string, value gjson.Result) bool {
+	const maxWords = 3
+	if strings.ContainsAny(value.Str, "([") { // as in click(1, 2)
+		return false
+	}
+	isShort := hasWords(value.Str) && len(strings.Fields(value.Str)) <= maxWords && !isDigit(value.Str[0]) // unlike 2.5s
+	return classKey.MatchString(key) && (value.Type == gjson.Number || value.Type == gjson.String) || isShort && !remarkKey.MatchString(key)
+}
 
 // labelOf returns the label or the text of a JSON object, or else all its classes.
 func labelOf(object gjson.Result) (label string, found bool) {
@@ -100,8 +142,7 @@ func labelOf(object gjson.Result) (label string, found bool) {
 	}
 	var classes []string
 	for key, value := range object.ForEach {
-		isName := value.Type == gjson.Number || value.Type == gjson.String && !strings.ContainsAny(value.Str, "([") // unlike click(1, 2)
-		if isName && classKey.MatchString(key.Str) {
+		if object.IsObject() && isClass(key.Str, value) {
 			classes = append(classes, value.String())
 		}
 	}

@@ -21,8 +21,20 @@ func TestParse(t *testing.T) {
 		`{"bbox_2d": [1, 2, 3, 4], "label": "cat", "type": "animal"}`:                  cat,
 		`{"action": "click", "class_id": 7, "bbox_2d": [1, 2, 3, 4]}`:                  "[{7 click 1 2 3 4 false}]",
 		`{"bbox_2d": [1, 2, 3]}`:                                                       "[{ 0 0 0 0 false}]",
-		`{"years": [1, 2, 3, 4]}`:                                                      "[]",
-		`[{"bbox_2d": [1, 2, 3, 4]}, {"bb`:                                             "[]",
+		`{"bbox_2d": [1, 2, 3, 4], "defect": "cat", "description": "a pet"}`:           cat,
+		`{"diagnosis": "cat", "regions": [{"bbox_2d": [1, 2, 3, 4]}]}`:                 cat,
+		"<|ref|>cat<|/ref|><|det|>[[1, 2, 3, 4]]<|/det|>":                              "[{cat 1 2 3 4 true}]",
+		"- cat: [1, 2, 3, 4], big dog [5, 6, 7, 8]":                                    "[{cat 1 2 3 4 true} {big dog 5 6 7 8 true}]",
+		"It is [1, 2, 3, 4]":   "[{ 1 2 3 4 true}]",
+		"Answer: [1, 2, 3, 4]": "[{ 1 2 3 4 true}]",
+		`{"class": "cat", "xmin": 1, "xmax": 3, "ymin": 2, "ymax": 4}`: "[{cat 1 2 3 4 true}]",
+		`{"bbox": {"x1": 1, "y1": 2, "x2": 3, "y2": 4}}`:               "[{ 1 2 3 4 true}]",
+		`{"top_left": [1, 2], "bottom_right": [3, 4]}`:                 "[{ 1 2 3 4 true}]",
+		"<xmin>1</xmin><ymin>2</ymin><xmax>3</xmax><ymax>4</ymax>":     "[{ 1 2 3 4 true}]",
+		`<points x1="1" y1="2" x2="3" y2="4">cats</points>`:            "[]",
+		"swipe(x1=1, y1=2, x2=3, y2=4)":                                "[]",
+		`{"years": [1, 2, 3, 4]}`:                                      "[]",
+		`[{"bbox_2d": [1, 2, 3, 4]}, {"bb`:                             "[]",
 	} {
 		if got, _ := Parse(text); fmt.Sprint(got) != want {
 			t.Errorf("%s: got %v, want %s", text, got, want)

@@ -40,7 +40,7 @@ func (s *scanner) addRun(r run) {
 		}
 		return
 	}
-	shape := Shape{Notation: Unknown, numbers: r.numbers}
+	shape := Shape{Notation: Unknown, numbers: r.numbers, corner: o.text}
 	if isWhole && !r.isForeign {
 		shape.Notation = s.judge(r, o)
 	}
@@ -216,7 +216,10 @@ func (s *scanner) addAxis(o owner, n number) {
 		s.addSize(record, pair)
 		return
 	}
-	shape := Shape{Notation: Unknown, numbers: pair} // an equation, or a margin
+	shape := Shape{Notation: Unknown, numbers: pair}                                   // an equation, or a margin
+	if record.opener != '(' && !record.inAction && (record.opener != 0 || isElement) { // unlike a swipe, or <points x1="1" y1="2">
+		shape.corner = o.axis.pair[strings.LastIndexAny(o.axis.pair, "*_")+1:]
+	}
 	if o.axis.isEdge() && record.owner.role >= endpointName || !o.axis.isEdge() && (record.isRecord || isElement) {
 		shape.Notation = Named
 	}

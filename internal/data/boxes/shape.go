@@ -28,6 +28,7 @@ type Shape struct {
 	Doubtful bool
 
 	numbers     []number // x, y, x, y and so on
+	corner      string   // the end of its axes' names or its own name, such as min, 1 or top_left
 	hasSize     bool     // the second pair is named width and height
 	isLabelled  bool     // as in point: (1, 2)
 	isLoose     bool     // a call or a record in running text, as in "so f(x=1, y=2)"

@@ -18,7 +18,7 @@ import (
 )
 
 // Version rises when a correction changes scores, so that older ones are not compared with new ones.
-const Version = 5
+const Version = 6
 
 const (
 	maxBytes = 1 << 20
