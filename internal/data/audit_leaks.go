@@ -325,6 +325,7 @@ type leakAudit struct {
 	held         [][]content // in chunks
 	earlierTurns int
 	images       imageref.Leaks
+	ownSplit     bool // the run, and not the user, has chosen the held-out rows
 }
 
 func (l *leakAudit) add(d placed) {
@@ -429,6 +430,9 @@ func (l *leakAudit) finish(r *scanResult) {
 		}
 	}
 	r.Stats.LeakedHeldOut, r.Stats.TaskRows, r.Stats.LeakedTask = r.LeakedHeldOut, r.TaskRows, r.LeakedTask
+	if l.ownSplit {
+		r.Stats.LeakedHeldOut = max(r.LeakedHeldOut, l.images.Recombined())
+	}
 }
 
 // dropTask removes what the leakAudit found about a task.

@@ -103,7 +103,7 @@ func findShapes(role string, texts []messageText, examples []boxes.Shape) (shape
 	return shapes, in
 }
 
-// apply sorts the numbers of a message. A bare pair in a prompt is often the screen's size.
+// apply sorts the numbers of a message. A pair in a prompt that no words announce is often the screen's size.
 func (r coordinateRules) apply(m *chat.Message) (sorted shapedMessage) {
 	texts := messageTexts(m)
 	shapes, in := findShapes(m.Role, texts, r.examples)
@@ -120,7 +120,9 @@ func (r coordinateRules) apply(m *chat.Message) (sorted shapedMessage) {
 	}
 	for i, s := range shapes {
 		t := &sorted.texts[in[i]]
-		if s.IsCoordinate() && (m.Role == chat.Assistant || !s.IsPoint() || s.Notation >= boxes.Named) {
+		isAnnounced := m.Role != chat.Assistant && s.IsPoint() && s.Notation == boxes.Prose && r.convention != nil
+		sorted.isCorrected = sorted.isCorrected || isAnnounced
+		if s.IsCoordinate() && (m.Role == chat.Assistant || !s.IsPoint() || s.Notation >= boxes.Named || isAnnounced) {
 			t.coordinates = append(t.coordinates, s)
 		} else {
 			t.others = append(t.others, s)
@@ -252,7 +254,8 @@ func (r columnReport) reportConversion(a boxAudit, total int) {
 	if a.rows > 0 {
 		r.log("data: converted boxes and points from %s to %s in %d of %s; %d have none", unit, modelUnit, a.rows, of, total-a.rows)
 	} else if !r.Unanswered {
-		r.log("warning: data.images.coordinates has no effect, because none of %s has an image with a box or point; write them as in [x1, y1, x2, y2] or (x, y)", of)
+		log := r.gateIfCommon(AllowWrongUnit, a.leftInPrompt.rows, max(total, 1))
+		log("warning: data.images.coordinates has no effect, because none of %s has an image with a box or point; write them as in [x1, y1, x2, y2] or (x, y)", of)
 	}
 	a.inProse.report(r.log, "data: bare numbers in sentences are converted as coordinates", of, "if they are transcribed text, put that in double quotes")
 	a.leftInAnswer.report(r.log, "warning: numbers in an answer that could be coordinates are not converted", of,

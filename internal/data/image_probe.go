@@ -71,6 +71,9 @@ func (x *decoder) probeImages(f *file, only string) (found imageProbe) {
 			if s.IsPath() && (len(s.Name) > maxPathBytes || strings.Contains(s.Name, "\n") || !named && n >= thoroughRows) {
 				return false
 			}
+			if only != "" {
+				s = root.WithExtension(s)
+			}
 			err := root.Check(s)
 			if err != nil && named {
 				failures++
@@ -87,7 +90,7 @@ func (x *decoder) probeImages(f *file, only string) (found imageProbe) {
 			isClip := only == "" && chat.IsVideo(column) && (len(sources) > 1 || len(sources) == 1 && imageref.IsGIF(sources[0].Name))
 			if len(sources) > 0 && !isClip && isImage(column, sources[0]) {
 				found.columns = append(found.columns, strings.Clone(column))
-				firsts = append(firsts, sources[0])
+				firsts = append(firsts, root.Strip(sources[0]))
 			}
 		}
 		for i, s := range firsts {
@@ -146,7 +149,8 @@ func (r columnReport) warnOfUnreadImages() (unread []string) {
 			if slices.Contains(found.copies, column) || r.settings.MinKept == 0 {
 				log = r.log
 			}
-			fix = fmt.Sprintf("only one column is read, so list them in %.80q if they matter", a.imageColumn)
+			fix = fmt.Sprintf("only one column is read, so list them in %.80q if they matter, or give each column an image part in data.template.prompt",
+				a.imageColumn)
 			if isSibling {
 				fix = fmt.Sprintf("only one member is read, so make %.80q a list if they matter", parent)
 			}

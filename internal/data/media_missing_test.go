@@ -8,7 +8,7 @@ import (
 
 func TestRowsWithoutTheirMediaAreRejected(t *testing.T) {
 	const frames = `["A.png", "B.png"]`
-	const withField = `{"messages": [{"role": "user", "content": "q", "images": ["A.png"]}, {"role": "assistant", "content": "a"}]}`
+	const withField = `{"messages": [{"role": "user", "content": "q", "image_urls": ["A.png"]}, {"role": "assistant", "content": "a"}]}`
 	o := videoOptions(t, "qwen3_vl")
 	for _, c := range []struct{ name, rows, column, want string }{
 		{"message field", withField + "\n", "", "its tag or field"},

@@ -11,8 +11,8 @@ func TestUnreadMediaIsFoundByContent(t *testing.T) {
 	files := map[string]string{
 		"p.png": lfs, "p.mp4": lfs, "p.pdf": lfs, "still": "\x00\x00\x00\x1cftypavif", "code.ts": "export const a = 1;",
 		"logo": "<?xml version=\"1.0\"?>\n<svg width=\"9\"/>", "scan": "\x00\x00\x02\x00\x00\x00\x00\x00\x00",
-		"images/sub.png": testImages["A.png"],
-		"clip.ts":        strings.Repeat("\x47"+strings.Repeat("\x00", 187), 3),
+		"scans/sub.png": testImages["A.png"],
+		"clip.ts":       strings.Repeat("\x47"+strings.Repeat("\x00", 187), 3),
 	}
 	o := imageOptions(t)
 	for column, want := range map[string]string{

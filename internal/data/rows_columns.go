@@ -335,7 +335,7 @@ func (r columnReport) report() (wrong int) {
 	parts := slices.Sorted(maps.Keys(ignored))
 	for _, part := range parts[:min(len(parts), maxWarnings)] {
 		log := r.log
-		misleads := changesTask(part) && r.settings.checksFiles() && r.settings.Holdout != holdOutAll
+		misleads := changesTask(part) && r.settings.checksFiles() && (r.settings.Holdout != holdOutAll || part == missingMedia)
 		if misleads || strings.HasSuffix(part, untaggedImages) || strings.HasSuffix(part, chat.OtherWeights) {
 			log = r.gateIfCommon(AllowUnusedData, ignored[part], all.rows)
 		}

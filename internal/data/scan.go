@@ -73,7 +73,7 @@ func newAudits(c *corpus, of digestOf) []audit {
 		audits = append(audits, &historyAudit{split: c.split})
 	}
 	if c.split.canLeak() {
-		audits = append(audits, &leakAudit{task: c.task})
+		audits = append(audits, &leakAudit{task: c.task, ownSplit: len(c.settings.Validation) == 0})
 	}
 	if c.heldOutRows != nil {
 		c.heldOutRows.reset()

@@ -166,3 +166,17 @@ func TestNamedImageColumnIsAskedForItsAnswer(t *testing.T) {
 		t.Errorf("got the column %q and the prompt %q", d.Images.Column, d.Template.Prompt)
 	}
 }
+
+func TestListsBesideImagesAreNotTrainedAsJSON(t *testing.T) {
+	enterTempDir(t)
+	must(t, errors.Join(hubmodel.Write("model", 2), hubmodel.AddImageSupport("model")))
+	writeFile(t, "0.png", string(hubmodel.PNG(8, 8, 0)))
+	writeFile(t, "rows.jsonl", repeatRow(`{"image": "0.png", "query": "Q%d", "label": ["%[1]d"]}`, 40))
+	if _, first, err := initAndRead(t, Options{Data: []string{"rows.jsonl"}}); err != nil || first[0].Answer != "0" {
+		t.Errorf("a list of one answer: got %+v, %v", first, err)
+	}
+	writeFile(t, "rows.jsonl", repeatRow(`{"image": "0.png", "QA": [{"q": "Q%d", "a": "A"}]}`, 40))
+	if _, _, err := initAndRead(t, Options{Data: []string{"rows.jsonl"}}); !strings.Contains(fmt.Sprint(err), "QA.*.q") {
+		t.Errorf("a list of questions: got %v", err)
+	}
+}

@@ -41,6 +41,34 @@ func PlaceVideos(content string, n int) (string, error) {
 	return place(content, n, VideoTag, Video{}.Part())
 }
 
+// placeMediaFields moves the files that a message names in a field, as Ollama's and CogVLM's do, to its tags or else to its start.
+func (c *Conversation) placeMediaFields(m *Message) error {
+	for _, key := range []string{"videos", "video", "images", "image"} {
+		tag, parts := ImageTag, []string(nil)
+		for _, item := range gjson.Parse(m.field(key)).Array() {
+			name, _ := ImageName(item)            // other values stay unread, which a check reports
+			if !strings.ContainsAny(name, ".;") { // neither an extension nor a data URL
+				continue
+			} else if IsVideo(key) {
+				tag, parts = VideoTag, append(parts, Video{Path: name}.Part())
+			} else {
+				parts = append(parts, ImagePart(name))
+			}
+		}
+		content, err := place(m.Content, len(parts), tag, tag)
+		if err != nil {
+			return err
+		}
+		for _, part := range parts {
+			content = strings.Replace(content, tag, part, 1)
+			m.Extra = slices.DeleteFunc(m.Extra, func(f Field) bool { return f.Name == key })
+			c.correct("the images and videos in a message's fields are read")
+		}
+		m.Content = content
+	}
+	return nil
+}
+
 func place(content string, n int, tag, part string) (string, error) {
 	switch tags := strings.Count(content, tag); {
 	case tags == 0 || n == 0:

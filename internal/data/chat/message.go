@@ -104,6 +104,9 @@ func (c *Conversation) appendMessage(object gjson.Result, context bool) (err err
 	case content.Exists() || !m.callsTools() && m.field(legacyCallField) == "":
 		err = errors.New("the content is missing or not a string")
 	}
+	if err == nil && m.Role == User && m.Images() == 0 {
+		err = c.placeMediaFields(&m)
+	}
 	if err == nil {
 		c.Messages = append(c.Messages, m)
 	}

@@ -60,7 +60,8 @@ func convertPart(part gjson.Result) string {
 			if kind == "text" {
 				return `{"document":{"format":"txt","source":{"bytes":` + cmp.Or(v.Get("data").Raw, "null") + "}}}"
 			}
-			return mediaPart(cmp.Or(kind, "file"), v.Get("data"), firstOf(v, "fileUri", "file_uri"))
+			media := mediaPart(cmp.Or(kind, "file"), v.Get("data"), firstOf(v, "fileUri", "file_uri"))
+			return strings.TrimSuffix(media, "}") + videoOptions(firstOf(part, "videoMetadata", "video_metadata")) + "}"
 		case "image":
 			return convertImage(part)
 		case "executableCode", "executable_code":
@@ -78,6 +79,20 @@ func convertPart(part gjson.Result) string {
 		}
 	}
 	return part.Raw
+}
+
+// videoOptions converts Gemini's videoMetadata to further members of a video part.
+func videoOptions(metadata gjson.Result) (members string) {
+	for _, names := range [][]string{{"video_start", "startOffset", "start_offset"}, {"video_end", "endOffset", "end_offset"}, {"fps", "fps"}} {
+		value := firstOf(metadata, names[1:]...)
+		if seconds := strings.TrimSuffix(value.Str, "s"); gjson.Valid(seconds) {
+			value.Raw = seconds
+		}
+		if value.Raw != "" {
+			members += "," + quote(names[0]) + ":" + value.Raw
+		}
+	}
+	return members
 }
 
 // convertImage converts Bedrock's image, and returns any other part as it is.

@@ -3,6 +3,8 @@ package chat
 import (
 	"strings"
 	"testing"
+
+	"github.com/tidwall/gjson"
 )
 
 // renderVendorRow returns the text of a row under toolTemplate, or its error.
@@ -70,5 +72,15 @@ func TestDocumentAndServerParts(t *testing.T) {
 		if got := renderVendorRow(t, row); !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", c.part, got, c.want)
 		}
+	}
+}
+
+func TestGeminiVideoMetadataSelectsSegment(t *testing.T) {
+	var c Conversation
+	err := c.appendMessage(gjson.Parse(`{"role": "user", "content": [{"fileData": {"mimeType": "video/mp4", "fileUri": "a.mp4"},
+		"videoMetadata": {"startOffset": "1.5s", "endOffset": "4s"}}]}`), false)
+	want := Video{Path: "a.mp4", VideoOptions: VideoOptions{Start: new(1.5), End: new(4.0)}}.Part()
+	if err != nil || c.Messages[0].Content != want {
+		t.Errorf("got %+v and %v, want %q", c.Messages, err, want)
 	}
 }

@@ -432,6 +432,7 @@ func (g *guesser) takeUnnamedAnswer() *column {
 	if q := g.question; q != nil && (answer.kind() == constant && q.kind() != constant || answer.kind() == numbers && q.holdsMessages()) {
 		return nil
 	}
+	g.Sure = g.Sure && !(answer.isList && answer.hasParts) // a list of records may hold questions too
 	return g.take(func(c *column) bool { return c == answer })
 }
 
@@ -466,7 +467,8 @@ func (g *guesser) narrowAnswer(rewards bool) {
 		answer, g.Sure = members[i], false
 	}
 	g.Answers[0] = answer.path
-	if !rewards && answer.holdsOnlyTextLists() && (isUsual || g.answer.rank(labelNames) < 0 && !answer.hasSeveralItems()) {
+	hasClasses := g.answer.rank(labelNames) >= 0 && (g.question == nil || g.answer.holdsLabels())
+	if !rewards && answer.holdsOnlyTextLists() && (isUsual || !hasClasses && !answer.hasSeveralItems()) {
 		g.Answers[0] += ".0"
 		g.Sure = g.Sure && !answer.hasSeveralItems()
 	}

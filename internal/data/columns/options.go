@@ -19,7 +19,7 @@ type option struct{ label, text string }
 
 var (
 	// optionColumn matches the name of a column with one option, such as A, opb or option_1.
-	optionColumn = lazyregexp.New(`^(?:[A-J]|(?i:op[a-e]|(?:option|choice|ending|distractor|sol|answer|ans)[_ ]?[a-j0-9]))$`)
+	optionColumn = lazyregexp.New(`^(?:[A-J]|(?i:op[a-e]|a[0-4]|(?:option|choice|ending|distractor|sol|answer|ans)[_ ]?[a-j0-9]))$`)
 	// letterPrefix matches the start of "(A) fig", "A. fig" or "a ) fig".
 	letterPrefix = lazyregexp.New(`^\s*[(（]?([A-Za-z]) ?[.):．、）：]\s*`)
 	optionLabel  = lazyregexp.New(`^(?:[A-Za-z]|\d\d?)$`)

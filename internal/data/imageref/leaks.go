@@ -50,10 +50,23 @@ func (l *Leaks) Add(hashes []Hash, held bool) {
 // own, such as a legend.
 func (l *Leaks) Count() (leaked, held int) {
 	for _, images := range l.held {
-		own := slices.DeleteFunc(slices.Clone(images), func(h Hash) bool { return isNearlyAll(l.trained[h], l.trainedRows) })
-		if len(own) == 0 || slices.ContainsFunc(own, func(h Hash) bool { return l.trained[h] > 0 }) {
+		if own := l.own(images); len(own) == 0 || slices.ContainsFunc(own, func(h Hash) bool { return l.trained[h] > 0 }) {
 			leaked++
 		}
 	}
 	return leaked, len(l.held)
+}
+
+func (l *Leaks) own(images []Hash) []Hash {
+	return slices.DeleteFunc(slices.Clone(images), func(h Hash) bool { return isNearlyAll(l.trained[h], l.trainedRows) })
+}
+
+// Recombined counts the held-out rows with several images, of which none is new. No split by rows can avoid those.
+func (l *Leaks) Recombined() (rows int) {
+	for _, images := range l.held {
+		if own := l.own(images); len(own) > 1 && !slices.ContainsFunc(own, func(h Hash) bool { return l.trained[h] == 0 }) {
+			rows++
+		}
+	}
+	return rows
 }

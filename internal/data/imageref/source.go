@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/atomicfile"
+	"github.com/gofsdp/gofsdp/internal/data/dataset"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 )
 
@@ -27,10 +28,65 @@ type Source struct {
 func (s Source) IsPath() bool { return s.Binary == nil && !pixels.IsDataURL(s.Name) }
 
 // Root is where the paths of rows start, and a folder that links there may lead into.
-type Root struct{ Dir, LinkTarget, StripPrefix string }
+type Root struct {
+	Dir, LinkTarget, StripPrefix string
+	IsDefault                    bool // Dir is the folder of the rows, whose paths may also start at its mediaFolders
+}
 
-// Strip makes a path below r.StripPrefix relative. Either may separate its folders with / or \.
+var mediaFolders = []string{"images", "videos"}
+
+// ForSplit returns the root for the rows in a folder. Splits often use the same file names, so if those rows
+// are in a folder such as test, a root such as train/images beside it stands for test/images.
+func ForSplit(root, folder string) string {
+	if use, ok := dataset.UseOfWords(filepath.Base(folder)); !ok || use == dataset.Training {
+		return root
+	}
+	parent, _ := filepath.Abs(filepath.Dir(folder)) // after an error, Rel fails
+	absolute, _ := filepath.Abs(root)
+	relative, _ := filepath.Rel(parent, absolute)
+	split, rest, _ := strings.Cut(filepath.ToSlash(relative), "/")
+	if use, ok := dataset.UseOfWords(split); ok && use == dataset.Training && exists(filepath.Join(folder, rest)) {
+		return filepath.Join(folder, rest)
+	}
+	return root
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// Strip returns the path of s from r.Dir.
 func (r Root) Strip(s Source) Source {
+	s = r.withoutPrefix(s)
+	if !r.IsDefault || !s.IsPath() || filepath.Ext(s.Name) == "" || !filepath.IsLocal(s.Name) || exists(pixels.Join(r.Dir, s.Name)) {
+		return s
+	}
+	for _, folder := range mediaFolders {
+		if name := folder + "/" + s.Name; exists(pixels.Join(r.Dir, name)) {
+			s.Name = name
+			break
+		}
+	}
+	return s
+}
+
+// WithExtension completes the id of an image that has a file of that name.
+func (r Root) WithExtension(s Source) Source {
+	if !s.IsPath() || pixels.HasExtension(s.Name) {
+		return s
+	}
+	for _, extension := range []string{"", ".jpg", ".png", ".jpeg", ".JPEG", ".JPG", ".tif", ".tiff", ".webp", ".bmp"} {
+		named := Source{Name: s.Name + extension}
+		if exists(pixels.Join(r.Dir, r.Strip(named).Name)) {
+			return named
+		}
+	}
+	return s
+}
+
+// withoutPrefix makes a path below r.StripPrefix relative. Either may separate its folders with / or \.
+func (r Root) withoutPrefix(s Source) Source {
 	const separators = `/\`
 	isAbsolute := func(path string) bool { return strings.IndexAny(path, separators) == 0 }
 	rest := strings.TrimPrefix(s.Name, "file://")
