@@ -200,7 +200,7 @@ func TestARunWhoseWeightsCannotBeWrittenHasFailed(t *testing.T) {
 	t.Parallel()
 	s := begin(t, nil, "train", "run.yaml")
 	s.until("step ")
-	if err := os.Mkdir(filepath.Join(s.dir, "runs", "mine", "model"), 0o777); err != nil {
+	if err := os.MkdirAll(filepath.Join(s.dir, "runs", "mine", "model", "notes"), 0o777); err != nil {
 		t.Fatal(err)
 	}
 	s.signal(syscall.SIGINT)

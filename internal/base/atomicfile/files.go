@@ -10,13 +10,16 @@ import (
 )
 
 // WriteNewDir is WriteDir for a function that creates its files by base name; closing a
-// file syncs it. Errors are for users, and call the directory's content what.
+// file syncs it. path may be an empty directory. Errors are for users, and call the directory's content what.
 func WriteNewDir(what, path string, fill func(create func(name string) (io.WriteCloser, error)) error) error {
 	path = filepath.Clean(path)
-	if _, err := os.Lstat(path); err == nil {
+	write := WriteDir
+	if entries, err := os.ReadDir(path); err == nil && len(entries) == 0 {
+		write = fillEmptyDir
+	} else if _, err := os.Lstat(path); err == nil {
 		return fmt.Errorf("writing %s: %s exists already; choose another directory or remove it", what, path)
 	}
-	err := WriteDir(path, func(dir string) error {
+	err := write(path, func(dir string) error {
 		return fill(func(name string) (io.WriteCloser, error) {
 			f, err := os.Create(filepath.Join(dir, name))
 			return syncedFile{f}, err
@@ -29,6 +32,19 @@ func WriteNewDir(what, path string, fill func(create func(name string) (io.Write
 		return fmt.Errorf("writing %s to %s: %w", what, path, err)
 	}
 	return nil
+}
+
+// fillEmptyDir is WriteDir for a directory that cannot be replaced, since it may be a mount point or a link.
+func fillEmptyDir(path string, fill func(dir string) error) error {
+	staged := filepath.Join(path, ".staged")
+	if err := WriteDir(staged, fill); err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(staged)
+	for _, e := range entries {
+		err = errors.Join(err, os.Rename(filepath.Join(staged, e.Name()), filepath.Join(path, e.Name())))
+	}
+	return errors.Join(err, os.Remove(staged), SyncDir(path))
 }
 
 type syncedFile struct{ *os.File }

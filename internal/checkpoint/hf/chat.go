@@ -4,6 +4,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/data/jinja"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 const (
@@ -46,6 +50,35 @@ func (files companions) setChatTemplate(source string) error {
 	settings["chat_template"] = encodeJSON(source)
 	files[tokenizerConfigFile] = encodeJSON(settings)
 	return nil
+}
+
+// pinPrompt states what other programs would fill in differently than training: the date in the chat template, and
+// that no BOS is added. transformers 5 does not save add_bos_token, and Ollama then adds the bos_token_id of config.json.
+func (files companions) pinPrompt() {
+	if source, ok := files["chat_template.jinja"]; ok {
+		files["chat_template.jinja"] = []byte(jinja.WithFixedDate(string(source)))
+	}
+	settings, err := files.object(tokenizerConfigFile)
+	if err != nil || len(settings) == 0 {
+		return
+	}
+	changes := map[string]any{}
+	var source string
+	if json.Unmarshal(settings["chat_template"], &source) == nil && jinja.WithFixedDate(source) != source {
+		changes["chat_template"] = jinja.WithFixedDate(source)
+	}
+	config, _ := files.object(hfcache.ConfigFile) // empty if malformed
+	hasBOS := !slices.Contains([]string{"", "null"}, string(config["bos_token_id"])) || files.token("bos_token") != ""
+	if settings["add_bos_token"] == nil && hasBOS && !files.addsSpecialTokens() {
+		changes["add_bos_token"] = false
+	}
+	_ = files.setTokenizerConfig(changes) // the file was parsed above
+}
+
+// addsSpecialTokens reports whether the tokenizer's post-processor puts a token around a text.
+func (files companions) addsSpecialTokens() bool {
+	tokenizer, _ := files.object(hfcache.TokenizerFile) // empty if malformed
+	return strings.Contains(string(tokenizer["post_processor"]), `"SpecialToken"`)
 }
 
 // setTokenizerConfig applies Export.TokenizerConfig. Removing absent keys leaves the file as it is.

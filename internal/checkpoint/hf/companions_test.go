@@ -84,10 +84,15 @@ func TestTheFilesOfTheModelThatItCameFromGoAlong(t *testing.T) {
 	x.From = from
 	dir := written(t, x)
 	carried := []string{"chat_template.jinja", "generation_config.json", "tokenizer.json", "tokenizer_config.json"}
-	for _, name := range carried {
+	for _, name := range carried[:3] {
 		if file(t, dir, name) != file(t, from, name) {
 			t.Errorf("%s has changed", name)
 		}
+	}
+	settings := fields(t, from, "tokenizer_config.json")
+	settings["add_bos_token"] = false // transformers 5 did not save it
+	if got := fields(t, dir, "tokenizer_config.json"); !reflect.DeepEqual(got, settings) {
+		t.Errorf("tokenizer_config.json is %v, want %v", got, settings)
 	}
 	want := append([]string{"config.json", "model.safetensors"}, carried...)
 	slices.Sort(want)

@@ -148,6 +148,7 @@ func (x *Export) write(out sink) error {
 	}
 	// Not in Companions: checkpoints and adapters keep the tokenizer that they were trained with.
 	small.endAtReply(x.StopTokens)
+	small.pinPrompt()
 	var tower []model.Param
 	var copied []safetensors.Tensor
 	if x.Layout.NeedsSource() {

@@ -380,10 +380,19 @@ func TestAPlaceThatCannotBeWrittenIsNamed(t *testing.T) {
 	}
 }
 
+func TestExportIntoEmptyDirectory(t *testing.T) {
+	empty, fresh := t.TempDir(), filepath.Join(t.TempDir(), "model")
+	check(t, hf.WriteHuggingFace(empty, export(tiny(true))))
+	check(t, hf.WriteHuggingFace(fresh, export(tiny(true))))
+	if got, want := listing(t, empty), listing(t, fresh); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestAnExistingDirectoryIsRefusedByName(t *testing.T) {
 	parent := t.TempDir()
 	for name, put := range map[string]func(path string) error{
-		"directory": func(path string) error { return os.Mkdir(path, 0o777) },
+		"directory": func(path string) error { return os.MkdirAll(filepath.Join(path, "notes"), 0o777) },
 		"file":      func(path string) error { return os.WriteFile(path, nil, 0o666) },
 		"link":      func(path string) error { return os.Symlink("nowhere", path) },
 	} {

@@ -41,6 +41,9 @@ func (h *History) RequestMessages(imageURLs []string) (json.RawMessage, error) {
 				message[name] = value
 			}
 		}
+		if reasoning, ok := message[reasoningField]; ok {
+			message["reasoning"] = reasoning // the only name that Ollama reads
+		}
 		messages = append(messages, message)
 	}
 	return json.Marshal(messages)
@@ -84,32 +87,40 @@ func innerFunction(v gjson.Result) gjson.Result {
 	return v
 }
 
-// RequestTools returns the tools in the form of OpenAI's API, or nil. rebuilt reports that servers will
-// print a schema differently: they keep only its standard keys, in the standard order.
-func (h *History) RequestTools() (tools json.RawMessage, rebuilt bool) {
+// RequestTools returns the tools in the form of OpenAI's API, or nil.
+func (h *History) RequestTools() json.RawMessage {
 	var list []string
 	for _, tool := range gjson.Parse(h.conversation.Tools).Array() {
-		function := innerFunction(tool)
-		list = append(list, wrapFunction(function.Raw))
-		rebuilt = rebuilt || !hasKeysInOrder(tool, "type", "function") || !hasKeysInOrder(function, "name", "description", "parameters")
+		list = append(list, wrapFunction(innerFunction(tool).Raw))
 	}
 	if list == nil {
-		return nil, false
+		return nil
 	}
-	return json.RawMessage("[" + strings.Join(list, ",") + "]"), rebuilt
+	return json.RawMessage("[" + strings.Join(list, ",") + "]")
+}
+
+// withTrainedTools adds the tools to a request's template variables if a server would print them differently.
+// llama-server and vLLM rebuild each schema in the field "tools", but pass a variable of that name on unchanged.
+func (h *History) withTrainedTools(variables map[string]json.RawMessage) map[string]json.RawMessage {
+	for _, tool := range gjson.Parse(h.conversation.Tools).Array() {
+		if !hasKeysInOrder(tool, "type", "function") || !hasKeysInOrder(innerFunction(tool), "name", "description", "parameters") {
+			variables["tools"] = json.RawMessage(h.conversation.Tools)
+		}
+	}
+	return variables
 }
 
 func hasKeysInOrder(object gjson.Result, keys ...string) bool {
 	return slices.EqualFunc(object.Get("@keys").Array(), keys, func(got gjson.Result, want string) bool { return got.Str == want })
 }
 
-// RequestVariables returns the chat_template_kwargs that a client must send: the row's own, and the
+// RequestVariables returns the chat_template_kwargs that a client must send: the row's own, any unusual tools, and the
 // thinking mode unless the model was trained only in that one, which is then the server's to set.
 func (h *History) RequestVariables() map[string]json.RawMessage {
-	return h.variablesBeyond(h.Template.Thinking())
+	return h.withTrainedTools(h.variablesBeyond(h.Template.Thinking()))
 }
 
-// AllVariables is RequestVariables for a server whose thinking mode is unknown.
+// AllVariables returns the row's template variables and its thinking mode.
 func (h *History) AllVariables() map[string]json.RawMessage { return h.variablesBeyond("") }
 
 func (h *History) variablesBeyond(serverMode Thinking) map[string]json.RawMessage {

@@ -217,8 +217,8 @@ func RequestBody(h *History) string {
 	if err != nil {
 		return ""
 	}
-	tools, _ := h.RequestTools()
-	return encodeRequest(requestBody{Messages: messages, Tools: tools, Variables: h.AllVariables(), Media: media})
+	variables := h.withTrainedTools(h.AllVariables())
+	return encodeRequest(requestBody{Messages: messages, Tools: h.RequestTools(), Variables: variables, Media: media})
 }
 
 func encodeRequest(b requestBody) string {

@@ -2,6 +2,7 @@ package jinja
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
@@ -117,6 +118,17 @@ func strftimeNow(c *call) Value {
 			panic(unsupported("%q in strftime_now", directive))
 		}
 		return text
+	})
+}
+
+var dateCall = lazyregexp.New(`\bstrftime_now\(\s*("[^"]*"|'[^']*')\s*\)`)
+
+// WithFixedDate replaces a template's calls of strftime_now by their results, so that other programs print that date too.
+func WithFixedDate(source string) string {
+	return dateCall.ReplaceAllStringFunc(source, func(call string) string {
+		return directivePattern.ReplaceAllStringFunc(strings.TrimPrefix(call, "strftime_now"), func(directive string) string {
+			return fixedDate[directive]
+		})
 	})
 }
 

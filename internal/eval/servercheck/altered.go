@@ -56,7 +56,7 @@ func (r row) optionalBeforeRequired(reply string) string {
 	if !isChat {
 		return ""
 	}
-	list, _ := history.RequestTools()
+	list := history.RequestTools()
 	required := map[string][]string{}
 	for _, tool := range gjson.GetBytes(list, "#.function").Array() {
 		name := tool.Get("name").Str

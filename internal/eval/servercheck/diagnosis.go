@@ -20,7 +20,6 @@ const (
 	causeTemplate   = "template"
 	causeImageSize  = "image_size"
 	causeVideo      = "video"
-	causeToolSchema = "tool_schema"
 	causeNoUsage    = "no_usage"
 	causeReasoning  = "reasoning"
 	causeNoStop     = "no_stop"
@@ -102,9 +101,6 @@ func (d diagnosis) checkPrompts() {
 			"  - install transformers 5.27.1 or newer for vLLM\n"+
 			"  - or serve the merged model with --media-io-kwargs, as in the run's serving.md", evidence(rows))
 	}
-	if rows := byCause[causeToolSchema]; rows != nil {
-		d.note(causeToolSchema, "servers rebuild tool schemas with only name, description and parameters, in that order, so %s", evidence(rows))
-	}
 	if byCause[causeNoUsage] != nil {
 		d.note(causeNoUsage, "the server does not report usage.prompt_tokens, so its chat template and thinking mode were not checked")
 	}
@@ -129,8 +125,6 @@ func (d diagnosis) promptCause(r row) string {
 		return ""
 	case matches(r.DirectPrompt) || matches(r.ThinkingPrompt):
 		return causeThinking
-	case r.hasRebuiltTools():
-		return causeToolSchema
 	case slices.ContainsFunc(r.Images, func(m data.Image) bool { return m.Video != nil }):
 		return causeVideo
 	case len(r.Images) > 0:
@@ -156,8 +150,7 @@ func (d diagnosis) checkReplies() {
 		if !isChat || r.reply.Calls != nil || !r.verdict.Correct || !score.HasCall(r.verdict.Answer) {
 			return false
 		}
-		tools, _ := history.RequestTools()
-		return tools != nil
+		return history.RequestTools() != nil
 	})
 	if unparsed != nil {
 		d.warn(causeToolParser, "a correct call came back as text, which clients do not run, in %s; use the tool parser in the run's serving.md", d.explain(unparsed))
@@ -237,11 +230,4 @@ func (d diagnosis) hasResizedImage(r row) bool {
 		side := f.PatchSize * f.MergeSize
 		return m.Video == nil && (m.Width != m.Columns*side || m.Height != m.Rows*side) // frames are sent resized
 	})
-}
-
-func (r row) hasRebuiltTools() (rebuilt bool) {
-	if history, isChat := chat.HistoryOf(r.Conversation); isChat {
-		_, rebuilt = history.RequestTools()
-	}
-	return rebuilt
 }

@@ -122,7 +122,7 @@ func (c Check) send(ctx context.Context, r row, request openai.Request) (_ opena
 	if request.Messages, err = history.RequestMessages(urls); err != nil {
 		return openai.Reply{}, err
 	}
-	request.Tools, _ = history.RequestTools()
+	request.Tools = history.RequestTools()
 	request.TemplateKwargs = history.RequestVariables()
 	return c.Client.Complete(ctx, request)
 }

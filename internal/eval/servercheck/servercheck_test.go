@@ -320,18 +320,22 @@ func TestToolCallsWithRebuiltSchema(t *testing.T) {
 		"tool_parser": {content: `<tool_call>{"name": "f", "arguments": {"n": 1}}</tool_call>`},
 	} {
 		result, err := evaluate(t, inference.Server{Model: "tuned"}, func(r gjson.Result) response {
+			if keys := r.Get("chat_template_kwargs.tools.0.function.@keys").Raw; keys != `["description","name","parameters"]` {
+				t.Errorf("the template would not get the trained schema: %s", r)
+			}
 			earlier := r.Get("messages.1.tool_calls.0")
 			if !earlier.Exists() {
+				call.extraTokens = -promptTokens
 				return call
 			}
 			if r.Get("tools.0.function.name").Str != "f" || earlier.Get("function.arguments").Type != gjson.String ||
 				earlier.Get("id").Str != r.Get("messages.2.tool_call_id").Str {
 				t.Errorf("request %s", r)
 			}
-			return response{content: "Two."}
+			return response{content: "Two.", extraTokens: -promptTokens}
 		})
 		must(t, err)
-		if s := result.Server; result.Score.Correct != 2 || causes(s.Warnings) != warning || causes(s.Notes) != "tool_schema" {
+		if s := result.Server; result.Score.Correct != 2 || causes(s.Warnings) != warning || causes(s.Notes) != "no_usage" {
 			t.Errorf("got %+v", s)
 		}
 	}

@@ -47,8 +47,6 @@ func (d diagnosis) reportGreedyDifference(g greedyReplies) {
 		g.estimate(), text.Count(a.Rows, "row"), rows[0].Where, served, saved)
 	reason, beyondRounding := d.judgeDifference(g)
 	switch {
-	case len(filter(rows, row.hasRebuiltTools)) == len(rows):
-		d.note(causeToolSchema, "servers reorder the keys of these tool schemas, and %s", evidence)
 	case (beyondRounding || a.Interval[1] < 0) && len(filter(rows, d.hasResizedImage)) == len(rows):
 		d.warn(causeImageFilter, "the server may resize images with another filter, as llama-server does: %s%s", evidence, text.Remedies(
 			"resize them first, with the function in the run's serving.md",

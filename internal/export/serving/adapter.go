@@ -54,9 +54,16 @@ func (a Adapter) VLLMObstacle() string {
 }
 
 // mergeReason returns why the commands merge the adapter for vLLM, or "".
-func (a Adapter) mergeReason() string {
-	if obstacle := a.VLLMObstacle(); obstacle != "" || a.Base != "" {
-		return obstacle
+func (m Model) mergeReason() string {
+	switch a := m.Adapter; {
+	case a.VLLMObstacle() != "":
+		return a.VLLMObstacle()
+	case a.Base == "":
+		return "its base is not on the Hub. If the command does not find the base, add `--base DIRECTORY`"
+	case m.hasVideos():
+		return "the base's processor would resize the frames of videos"
+	case m.Template != nil && strings.Contains(m.Template.Source(), "strftime_now("):
+		return "the base's chat template would print another date than in training"
 	}
-	return "its base is not on the Hub. If the command does not find the base, add `--base DIRECTORY`"
+	return ""
 }

@@ -1,7 +1,6 @@
 package serving
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 
@@ -91,12 +90,12 @@ func (m Model) fullModel() (dir string, commands []string) {
 func (m Model) writeVLLM(p *page) {
 	p.paragraph("## vLLM")
 	serve := VLLMVariables(m.Data) + "vllm serve "
-	if a := m.Adapter; a != nil && a.mergeReason() == "" && !m.hasVideos() {
+	if a := m.Adapter; a != nil && m.mergeReason() == "" {
 		p.code("sh", command(serve+text.ShellJoin(a.Base)+" --host 127.0.0.1", append(m.adapterFlags(), VLLMFlags(m.Data)...)...))
 		p.paragraph("Request the model `tuned`. The server also lists the base, which answers without the adapter.")
 	} else {
 		if a != nil {
-			p.paragraph("Merge the adapter first, because %s.", cmp.Or(a.mergeReason(), "the base's processor would resize the frames of videos"))
+			p.paragraph("Merge the adapter first, because %s.", m.mergeReason())
 		}
 		dir, commands := m.fullModel()
 		p.code("sh", append(commands, command(serve+"./"+dir+" --host 127.0.0.1 --served-model-name tuned", m.vLLMFlags()...))...)

@@ -18,7 +18,10 @@ const (
 	chatMLEnd     = "<|im_end|>"
 )
 
-const probeSystem, probeUser, probeReply, probeLaterUser = "PROBE-SYSTEM", "PROBE-USER", "PROBE-REPLY", "PROBE-LATER"
+const (
+	probeSystem, probeUser, probeLaterUser = "PROBE-SYSTEM", "PROBE-USER", "PROBE-LATER"
+	probeReply, probeReasoning             = "PROBE-REPLY", "PROBE-REASONING"
+)
 
 // ollamaObstacle returns why Ollama cannot give the model its trained prompt, or "".
 func (m Model) ollamaObstacle() string {
@@ -132,8 +135,8 @@ func (m Model) ollamaParser() string {
 	return "passthrough"
 }
 
-// prompt renders a chat with the trained variables, whose turns alternate from the user's. system may be empty. It
-// returns "" after an error.
+// prompt renders a chat with the trained variables, whose turns alternate from the user's. system may be empty.
+// If Ollama separates reasoning, the last reply has probeReasoning. It returns "" after an error.
 func (m Model) prompt(system string, turns ...string) string {
 	c := chat.Conversation{Variables: fieldsOf(m.Data.Serving.Variables)}
 	if system != "" {
@@ -141,6 +144,9 @@ func (m Model) prompt(system string, turns ...string) string {
 	}
 	for i, turn := range turns {
 		c.Messages = append(c.Messages, chat.Message{Role: []string{chat.User, chat.Assistant}[i%2], Content: turn})
+	}
+	if len(turns) > 1 && m.ollamaParser() != "passthrough" {
+		c.Messages[len(c.Messages)-2].Extra = []chat.Field{chat.ReasoningField(probeReasoning)}
 	}
 	text, _ := m.Template.Prompt(c)
 	return text
@@ -154,8 +160,7 @@ func (m Model) trimsMessages() bool {
 // ollamaTemplate translates a ChatML template into Go's syntax, from the text that it prints between messages. It
 // returns "" for other templates. The trained system prompt is its default, because SYSTEM has no way to escape quotes.
 func (m Model) ollamaTemplate() string {
-	t := m.Template
-	if t == nil {
+	if m.Template == nil {
 		return "{{ .Prompt }}"
 	}
 	beforeSystem, rest, _ := strings.Cut(m.prompt(probeSystem, probeUser, probeReply, probeLaterUser), probeSystem)
@@ -164,15 +169,19 @@ func (m Model) ollamaTemplate() string {
 	afterReply, end, complete := strings.Cut(rest, probeLaterUser)
 	defaultStart, sameEnd := strings.CutSuffix(m.prompt(m.Data.Serving.System, probeUser), probeUser+end)
 	if !complete || !sameEnd || !strings.HasPrefix(beforeSystem, chatMLStart) || !strings.HasPrefix(afterReply, chatMLEnd) ||
-		strings.Contains(t.Source(), "strftime_now") {
+		!strings.Contains(defaultStart, strings.TrimSpace(m.Data.Serving.System)) {
 		return ""
+	}
+	replyStart := literal(beforeReply)
+	if before, after, kept := strings.Cut(beforeReply, probeReasoning); kept {
+		replyStart = literal(before) + "{{ .Thinking }}" + literal(after)
 	}
 	return fmt.Sprintf(`{{ if .System }}%s{{ .System }}%s
 {{- else }}%s{{ end }}
 {{- range .Messages }}
 {{- if eq .Role "user" }}{{ .Content }}
 {{- else if eq .Role "assistant" }}%s{{ .Content }}%s{{ end }}
-{{- end }}%s`, literal(beforeSystem), literal(afterSystem), literal(defaultStart), literal(beforeReply), literal(afterReply), literal(end))
+{{- end }}%s`, literal(beforeSystem), literal(afterSystem), literal(defaultStart), replyStart, literal(afterReply), literal(end))
 }
 
 // literal returns a template action that prints s. It has no line break and no three quotes in a row.

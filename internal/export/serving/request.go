@@ -57,7 +57,9 @@ func (m Model) writeRequest(p *page) {
 	if m.Data.EnableThinking == "mixed" {
 		p.paragraph("The model was trained with and without reasoning. Choose with `enable_thinking` in `chat_template_kwargs`.")
 	}
-	if s.ToolFormat != "" {
+	if request.Get("chat_template_kwargs.tools").Exists() {
+		p.paragraph("**Send the tools in `chat_template_kwargs` too.** Servers rebuild the schemas in `tools`, which gives another prompt than in training.")
+	} else if s.ToolFormat != "" {
 		p.paragraph("Give a tool only its `name`, `description` and `parameters`. Servers print them in that order, and vLLM also prints other fields, such as `strict`.")
 	}
 	if len(m.PromptFormats) > 0 {

@@ -162,3 +162,14 @@ func TestIsEdited(t *testing.T) {
 		}
 	}
 }
+
+func TestModelfileKeepsEarlierReasoning(t *testing.T) {
+	source := strings.Replace(chatML, "{{ m.content }}", "{% if m.role == 'assistant' %}<think>{{ m.reasoning_content }}</think>{% endif %}{{ m.content }}", 1)
+	m := Model{Template: compile(t, source), Data: record.Data{EnableThinking: "true"}}
+	messages := []map[string]string{{"Role": "user", "Content": "A"}, {"Role": "assistant", "Thinking": "R", "Content": "B"}, {"Role": "user", "Content": "C"}}
+	var got strings.Builder
+	err := template.Must(template.New("").Parse(m.ollamaTemplate())).Execute(&got, map[string]any{"Messages": messages})
+	if err != nil || !strings.Contains(got.String(), "<think>R</think>B") {
+		t.Errorf("got %q, %v", &got, err)
+	}
+}
