@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 // A Binding ties a struct of settings to its keys, and to where each value came from.
@@ -31,6 +33,7 @@ type field struct {
 	kind    kind          // nil for a section
 	limits  limits
 	initial reflect.Value // the default
+	isInput bool          // it names files, so ~ is the home directory
 	source  Source
 
 	// Only in a list of entries.
@@ -102,6 +105,7 @@ func (b *Binding) grow(section *field) {
 			index:  i,
 			target: section.target.Field(i),
 		}
+		f.isInput = sf.Tag.Get("input") != ""
 		valueType := sf.Type
 		if section.inEntry() {
 			f.origins, f.source = section.origins, section.origins[f.key]
@@ -186,8 +190,14 @@ func (b *Binding) reset(f *field) {
 // set gives f a value. Lists are copied: the caller may append to what it finds in its struct.
 func (f *field) set(v reflect.Value, from Source) {
 	switch list := v.Interface().(type) {
+	case string:
+		v = reflect.ValueOf(f.expand(list))
 	case []string:
-		v = reflect.ValueOf(append([]string(nil), list...))
+		var items []string
+		for _, item := range list {
+			items = append(items, f.expand(item))
+		}
+		v = reflect.ValueOf(items)
 	case []float64:
 		v = reflect.ValueOf(slices.Clone(list))
 	}
@@ -202,6 +212,13 @@ func (f *field) set(v reflect.Value, from Source) {
 	} else if f.inEntry() {
 		f.origins[f.key] = from
 	}
+}
+
+func (f *field) expand(value string) string {
+	if f.isInput {
+		return text.ExpandHome(value)
+	}
+	return value
 }
 
 // values calls yield for each value below section, in the order of the structs.

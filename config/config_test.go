@@ -127,7 +127,7 @@ func TestKeysAndSourcesNameEveryValueOnce(t *testing.T) {
 	}
 }
 
-func TestReplaceForgetsWhatItsSectionsHadBefore(t *testing.T) {
+func TestReplaceResetsOnlyTheSectionsInTheFile(t *testing.T) {
 	var r run
 	b := config.Bind(&r)
 	b.Load("run.yaml", []byte("{data: {paths: [a], seed: 3}, scaling: {workers: 4}, run: {name: first}}"))
@@ -135,8 +135,12 @@ func TestReplaceForgetsWhatItsSectionsHadBefore(t *testing.T) {
 	if err := b.Check(); err != nil {
 		t.Fatal(err)
 	}
-	if r.Scaling.Workers != 2 || r.Run.Name != "" || r.Data.Seed != 3 {
+	if r.Scaling.Workers != 2 || r.Run.Name != "first" || r.Data.Seed != 3 {
 		t.Errorf("got %+v", r)
+	}
+	b.Replace("cluster.yaml", []byte("run: {}\n"), "scaling", "run")
+	if r.Scaling.Workers != 2 || r.Run.Name != "" {
+		t.Errorf("after replacing run, got %+v", r)
 	}
 }
 

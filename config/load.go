@@ -70,8 +70,8 @@ func (b *Binding) Load(name string, text []byte) {
 	b.loadSection(name, b.root, pairs)
 }
 
-// Replace puts the named sections, of the top level, back to their defaults and then takes their values
-// from a YAML text alone. A section that is not named is a mistake in it.
+// Replace resets each top-level section that a YAML text has to its defaults, and then takes its values from that
+// text alone. The text may have only the named sections.
 func (b *Binding) Replace(name string, text []byte, sections ...string) {
 	b.inputs = append(b.inputs, name)
 	only := &field{}
@@ -80,7 +80,6 @@ func (b *Binding) Replace(name string, text []byte, sections ...string) {
 		if f == nil || !f.isSection() {
 			panic("config: Replace of what is no section: " + section)
 		}
-		b.reset(f)
 		only.fields = append(only.fields, f)
 	}
 	var rest []*ast.MappingValueNode
@@ -90,6 +89,8 @@ func (b *Binding) Replace(name string, text []byte, sections ...string) {
 			b.note(key, place(name, pair.Key), "is not allowed in %s, which may only contain %s",
 				filepath.Base(name), strings.Join(sections, " and "))
 			continue
+		} else if f != nil {
+			b.reset(f)
 		}
 		rest = append(rest, pair)
 	}

@@ -111,7 +111,9 @@ func (d *runDir) discard() {
 		d.release()
 		entries, _ := os.ReadDir(d.Path())
 		for _, e := range entries {
-			os.RemoveAll(filepath.Join(d.Path(), e.Name()))
+			if !record.IsUserLog(e.Name()) {
+				os.RemoveAll(filepath.Join(d.Path(), e.Name()))
+			}
 		}
 	}
 	for _, dir := range d.created {

@@ -10,7 +10,7 @@ import (
 
 // inferenceJobFlags are the flags of deploy run that apply to a job without training steps.
 type inferenceJobFlags struct {
-	Cluster string `group:"config" placeholder:"FILE" help:"Replace the scaling and run sections with those in this file."`
+	Cluster string `group:"config" placeholder:"FILE" help:"Replace the scaling and run sections that this file has."`
 	spread
 	renderFlags
 	kubeFlags

@@ -37,7 +37,7 @@ type configured struct {
 // changed are the flags that change what a configuration says.
 type changed struct {
 	Set     []string `group:"config" sep:"none" placeholder:"KEY=VALUE" help:"Override a configuration key, such as train.lr=1e-3. Repeatable."`
-	Cluster string   `group:"config" placeholder:"FILE" help:"Replace the scaling and run sections with those in this file."`
+	Cluster string   `group:"config" placeholder:"FILE" help:"Replace the scaling and run sections that this file has."`
 }
 
 // spread are the flags of whoever spreads work over ranks; they stand for keys

@@ -149,7 +149,7 @@ func (c cachedScan) fileName(ctx context.Context, s Settings) (name string, wait
 	}
 	for _, f := range c.files {
 		progress.Tick(ctx)
-		fmt.Fprintf(h, "%q %q %v %q %d %v %v\n", f.name, f.path, f.validation, f.source.prefix(), f.tailAt, f.parts, f.scale)
+		fmt.Fprintf(h, "%q %q %v %q %d %v %v%s\n", f.name, f.path, f.validation, f.source.prefix(), f.tailAt, f.parts, f.scale, f.partition)
 		if f.imageDir != "" { // each listing writes it again, under a hash of its content
 			continue
 		}

@@ -177,7 +177,7 @@ func (c *corpus) selectSplits(files []file, use dataset.Use) []file {
 		if f.glob == "" || f.described || use != dataset.Training {
 			return ""
 		}
-		return filepath.Dir(f.glob[:strings.IndexAny(f.glob, "*?[")+1])
+		return globBase(f.glob)
 	})
 	for _, dir := range dirs {
 		others := dataset.ByName(names[dir], use, isSource).Others

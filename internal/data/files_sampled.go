@@ -22,7 +22,7 @@ const storedPerTextByte = 2
 
 // contents returns what is read of the file.
 func (f *file) contents() rows.Source {
-	return rows.Source{Path: f.path, Remote: f.remote, Parts: f.parts}
+	return rows.Source{Path: f.path, Remote: f.remote, Parts: f.parts, Partition: f.partition}
 }
 
 // findRemote completes the files that stand for remote ones.

@@ -2,12 +2,17 @@ package data
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"net/url"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
 	"github.com/gofsdp/gofsdp/internal/data/sample"
 )
@@ -27,8 +32,43 @@ func (t *tableFilter) apply(files []file) []file {
 			t.uncommitted++
 			return true
 		}
-		return hasParquet && dataset.IsTableMetadata(t.named, f.path)
+		return hasParquet && dataset.IsTableMetadata(t.named, f.path) || f.origin != origin{} && isMarker(f)
 	})
+}
+
+// isMarker reports whether a file is one that Spark or Hadoop writes beside its rows, such as _SUCCESS or NAME_$folder$.
+func isMarker(f file) bool {
+	return filepath.Ext(f.path) == "" && (f.size == 0 || strings.HasPrefix(filepath.Base(f.path), "_"))
+}
+
+// partitionOf returns the columns of a file in a Hive-partitioned table as a JSON object, or "". As in Spark and pyarrow,
+// these are the directories named KEY=VALUE below the path that selected it. A split is chosen by name, and is no column.
+func partitionOf(f file) string {
+	base := f.dir
+	if f.glob != "" {
+		base = globBase(f.glob)
+	}
+	if base == "" || f.knownText {
+		return ""
+	}
+	cells := map[string]any{}
+	for dir := range strings.SplitSeq(path.Dir(relative(base, f.path)), "/") {
+		key, value, isPartition := strings.Cut(dir, "=")
+		if unescaped, err := url.PathUnescape(value); err == nil {
+			value = unescaped
+		}
+		if isPartition && key != "" && columns.RoleOf(key) != columns.SplitName {
+			cells[key] = value
+			if value == "__HIVE_DEFAULT_PARTITION__" {
+				cells[key] = nil
+			}
+		}
+	}
+	if len(cells) == 0 {
+		return ""
+	}
+	object, _ := json.Marshal(cells) // of strings
+	return string(object)
 }
 
 // check warns of what was removed, marks the remaining files, and refuses them if they belong to a table.
@@ -37,13 +77,22 @@ func (t *tableFilter) check(ctx context.Context, s Settings, files []file, log f
 		sample.Warn(ctx, log, fmt.Sprintf("skipping %s in _temporary/, the uncommitted output of a Spark or Hadoop job; check that the job has finished",
 			text.Count(t.uncommitted, "file")))
 	}
-	cwd, _ := os.Getwd() // without it, the tables above it are not found
 	paths := make([]string, len(files))
 	for i, f := range files {
 		files[i].besideUncommitted = t.uncommitted > 0
+		files[i].partition = partitionOf(f)
 		paths[i] = f.path
-		if !filepath.IsAbs(f.path) {
-			paths[i] = filepath.Join(cwd, f.path)
+	}
+	return s.CheckLocalTables(ctx, paths, log)
+}
+
+// CheckLocalTables is CheckTables for the tables that have any of these files.
+func (s Settings) CheckLocalTables(ctx context.Context, paths []string, log func(string, ...any)) error {
+	cwd, _ := os.Getwd() // without it, the tables above it are not found
+	paths = slices.Clone(paths)
+	for i, p := range paths {
+		if !filepath.IsAbs(p) {
+			paths[i] = filepath.Join(cwd, p)
 		}
 	}
 	return s.CheckTables(ctx, dataset.TableProblems(paths, namesIn), log)

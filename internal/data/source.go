@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/bmatcuk/doublestar/v4"
+	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/base/progress"
 	"github.com/gofsdp/gofsdp/internal/data/boxes"
@@ -31,6 +32,7 @@ type file struct {
 	knownText  bool   // selected as text or source code, so its format is not detected
 	tailAt     int64  // if positive, the text from about here on is held out
 	imageDir   string // the folder of classes that it lists, or ""
+	partition  string // see rows.Source
 	origin
 	source *sourceReader // nil unless it is from data.sources
 
@@ -85,7 +87,8 @@ func listFiles(ctx context.Context, s Settings, key string, paths []string, use 
 		}
 		found, err := listSource(ctx, s, p, use, log)
 		if err == nil && !slices.ContainsFunc(found, isCandidate) {
-			err = fmt.Errorf("%q: no file matches %s; name other files or extend data.include (images need a folder per class, or a metadata.jsonl)", p, s.describePatterns())
+			err = fmt.Errorf("%q: no file matches %s; name other files or extend data.include, to '*' for files without an extension "+
+				"(images need a folder per class, or a metadata.jsonl)", p, s.describePatterns())
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", key, err))
@@ -131,6 +134,7 @@ func listSource(ctx context.Context, s Settings, p string, use dataset.Use, log 
 	var strays []string
 	tables := tableFilter{named: p}
 	w := walker{ctx: ctx, include: slices.Concat(s.patternGroups()...), seen: map[string]bool{}}
+	w.skip = func(dir, _ string) bool { return len(s.Include) == 0 && isRunDir(dir) }
 	for _, path := range paths {
 		info, err := os.Stat(path)
 		switch {
@@ -188,6 +192,20 @@ func glob(pattern string) ([]string, error) {
 		}
 	}
 	return doublestar.FilepathGlob(pattern, doublestar.WithFilesOnly(), doublestar.WithNoFollow(), doublestar.WithNoHidden(), doublestar.WithFailOnIOErrors())
+}
+
+// globBase returns the directory above a pattern's first wildcard.
+func globBase(pattern string) string {
+	return filepath.Dir(pattern[:strings.IndexAny(pattern, "*?[")+1])
+}
+
+// isRunDir reports whether gofsdp keeps the records of a run in dir.
+func isRunDir(dir string) bool {
+	if _, err := os.Stat(filepath.Join(dir, "logs", "launcher.lock")); err == nil { // it precedes the record
+		return true
+	}
+	record, _ := os.ReadFile(filepath.Join(dir, "run.json")) // it usually does not exist
+	return gjson.GetBytes(record, "gofsdp.version").Exists()
 }
 
 // realPath resolves a path as far as it can, for comparing files.

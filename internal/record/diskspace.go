@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
 
 	"github.com/gofsdp/gofsdp/internal/base/diskspace"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
@@ -13,6 +15,7 @@ import (
 // there. It makes nothing, so it may be asked long before.
 func Vacant(path string) error {
 	entries, err := os.ReadDir(path)
+	entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool { return IsUserLog(e.Name()) })
 	switch {
 	case errors.Is(err, os.ErrNotExist), err == nil && len(entries) == 0:
 		return nil
@@ -20,6 +23,12 @@ func Vacant(path string) error {
 		err = errTaken
 	}
 	return fmt.Errorf("run directory %s: %w", path, explain(err))
+}
+
+// IsUserLog reports whether a name in a run directory is one to which a shell or a scheduler sends the launcher's output.
+// A run neither writes nor removes such a file.
+func IsUserLog(name string) bool {
+	return slices.Contains([]string{".log", ".out", ".err"}, filepath.Ext(name)) || name == "log.txt"
 }
 
 // CheckSpace returns an error where the disk that holds path, which need not

@@ -1,6 +1,8 @@
 package text
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
@@ -18,4 +20,14 @@ func ShellJoin(words ...string) string {
 		}
 	}
 	return strings.Join(quoted, " ")
+}
+
+// ExpandHome resolves a leading ~/, which no shell has expanded in a file or in KEY=~/PATH.
+func ExpandHome(path string) string {
+	if rest, ok := strings.CutPrefix(path, "~/"); ok {
+		if home, err := os.UserHomeDir(); err == nil {
+			return filepath.Join(home, rest)
+		}
+	}
+	return path
 }

@@ -48,6 +48,9 @@ func CheckInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 		if (in.Kind == inputs.Model || in.Kind == inputs.Base) && err == nil {
 			err = checkModel(cfg, in, dir, files)
 		}
+		if in.Kind == inputs.Dataset && err == nil {
+			err = in.CheckTables(dir, uploaded)
+		}
 		if in.Kind == inputs.Dataset && err == nil && cfg.Run.Checkpoint.ResumeFrom == "" && !cfg.Train.Infers() {
 			err = in.CheckUpload(dir, files)
 		}
@@ -215,7 +218,9 @@ func explainMissing(in inputs.Input, dir string, exists, leftOut bool) error {
 		return fmt.Errorf("%s is not in the upload; relative paths must be outside run.storage_path, data.cache_dir and --exclude", in.Path)
 	case exists || dir != "" && filepath.IsLocal(in.Path) && isDir(filepath.Join(dir, in.Path)):
 		return fmt.Errorf("%s has no file that this key reads; name other files or another directory", in.Path)
-	case statErr == nil || len(in.Expand(".")) > 0 || !filepath.IsLocal(in.Path):
+	case !filepath.IsLocal(in.Path):
+		return fmt.Errorf("%s is not in the upload; relative paths must be inside --working-dir, so name a link to it there", in.Path)
+	case statErr == nil || len(in.Expand(".")) > 0:
 		return fmt.Errorf("%s is not in the upload; relative paths must be inside --working-dir (try --working-dir .)", in.Path)
 	case in.Kind == inputs.Model && !strings.Contains(in.Path, "/"):
 		_, err := model.Resolve(in.Path) // lists the built-in shapes

@@ -248,7 +248,11 @@ func detect(path string, head []byte) string {
 	case named != "" && named != Text:
 		return named
 	case opens(head, '{') || opens(head, '[') && opens(bytes.TrimSpace(head[1:]), '{'):
-		if json.Valid(head) || truncated && json.NewDecoder(bytes.NewReader(head)).Decode(new(json.RawMessage)) == io.ErrUnexpectedEOF {
+		var err error
+		for values := json.NewDecoder(bytes.NewReader(head)); err == nil; { // Firehose, for one, joins objects without newlines
+			err = values.Decode(new(json.RawMessage))
+		}
+		if err == io.EOF || truncated && err == io.ErrUnexpectedEOF {
 			return JSON
 		}
 	}

@@ -6,6 +6,10 @@ import (
 	"io"
 	"iter"
 	"os"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
 )
 
 // Source is a file to read, or some parts of it.
@@ -13,6 +17,9 @@ type Source struct {
 	Path   string
 	Remote *io.SectionReader // if set, it has the contents, and Path is only a name
 	Parts  Parts
+
+	// Partition is a JSON object with the columns that the file's directories give to each row that lacks them, or "".
+	Partition string
 }
 
 // Span is a range of bytes or rows.
@@ -97,6 +104,40 @@ func (s Source) Read(o Options) iter.Seq2[Row, error] {
 // Rows streams the rows, leaving out blank ones. Any error other than a
 // BadRowError ends the sequence.
 func (f *File) Rows(o Options) iter.Seq2[Row, error] {
+	if f.source.Partition == "" {
+		return f.readParts(o)
+	}
+	partition := FromJSON(f.source.Partition)
+	if choose := o.Select; choose != nil {
+		o.Select = func(names []string) (use, peek []string) {
+			added := slices.DeleteFunc(partition.Keys(), func(name string) bool { return slices.Contains(names, name) })
+			return choose(append(names, added...))
+		}
+	}
+	return func(yield func(Row, error) bool) {
+		for row, err := range f.readParts(o) {
+			if err == nil {
+				row.object = row.withColumns(partition)
+			}
+			if !yield(row, err) {
+				return
+			}
+		}
+	}
+}
+
+// withColumns returns the JSON of r, followed by the columns of other that r lacks.
+func (r Row) withColumns(other Row) string {
+	object := strings.TrimSuffix(strings.TrimSpace(r.object), "}")
+	for key, value := range gjson.Parse(other.object).ForEach {
+		if len(r.Keys()) > 0 && !r.Get(key.Str).Exists() {
+			object += "," + key.Raw + ":" + value.Raw
+		}
+	}
+	return object + "}"
+}
+
+func (f *File) readParts(o Options) iter.Seq2[Row, error] {
 	parts := f.source.Parts
 	switch {
 	case parts.Lines != nil:

@@ -66,7 +66,7 @@ func hubPath(name, folder, config, split string) string {
 
 // localDataset returns the dataset of a file or a directory, which must exist.
 func localDataset(key, path string) *dataset {
-	path = expandHome(path)
+	path = text.ExpandHome(path)
 	if matches, _ := filepath.Glob(path); matches == nil && !hfcache.Exists(path) && !strings.Contains(path, "://") {
 		return &dataset{key: key, missing: text.ShellJoin(path) + " does not exist"}
 	}

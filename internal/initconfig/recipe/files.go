@@ -17,6 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/base/textfile"
 )
 
@@ -29,8 +30,8 @@ const (
 
 // readText returns a file as UTF-8 with Unix line ends, as Python's text mode does.
 func readText(path string) (string, error) {
-	f, err := os.Open(expandHome(path))
-	if errors.Is(err, fs.ErrNotExist) && filepath.IsAbs(expandHome(path)) {
+	f, err := os.Open(text.ExpandHome(path))
+	if errors.Is(err, fs.ErrNotExist) && filepath.IsAbs(text.ExpandHome(path)) {
 		return "", fmt.Errorf("%s does not exist; put its path on this machine in the command", path)
 	} else if errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("%s does not exist; run init in the directory that the recipe runs in", path)

@@ -68,7 +68,7 @@ func (l llamaFactory) carryData(ctx context.Context, r *Recipe, isText bool) boo
 }
 
 func (llamaFactory) findDatasets(r *Recipe, key string) (sets []*dataset) {
-	names, dir := r.commaList(key), expandHome(r.text("dataset_dir"))
+	names, dir := r.commaList(key), text.ExpandHome(r.text("dataset_dir"))
 	path := filepath.Join(dir, "dataset_info.json")
 	var info *value
 	var err error

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
@@ -81,7 +82,7 @@ func (m mlx) translate(ctx context.Context, r *Recipe) {
 
 func (m mlx) carryData(ctx context.Context, r *Recipe) {
 	const key = "data"
-	name := expandHome(r.text(key))
+	name := text.ExpandHome(r.text(key))
 	training, heldOut := []*dataset{localDataset(key, filepath.Join(name, "train.jsonl"))}, []*dataset(nil)
 	if valid := filepath.Join(name, "valid.jsonl"); hfcache.Exists(valid) {
 		heldOut = []*dataset{localDataset(key, valid)}

@@ -124,11 +124,11 @@ func (r *Recipe) Close() { r.result.Close() }
 // neither the recipe nor --model names one.
 func (r *Recipe) ModelName() (name, base string) {
 	base, adapter := r.importer.modelName(r)
-	base = cmp.Or(r.options.Model, expandHome(base))
+	base = cmp.Or(r.options.Model, text.ExpandHome(base))
 	if adapter == "" {
 		return base, ""
 	}
-	return expandHome(adapter), base
+	return text.ExpandHome(adapter), base
 }
 
 // Refusals returns what can be refused without the model, which failed to open with cause.

@@ -30,7 +30,7 @@ type rewardSet struct {
 
 // addFunction adds a function of the user's file.
 func (s *rewardSet) addFunction(r *Recipe, key, file, name string) {
-	if file = filepath.Clean(expandHome(file)); !hfcache.Exists(file) {
+	if file = filepath.Clean(text.ExpandHome(file)); !hfcache.Exists(file) {
 		r.fail(key, "%s does not exist; name the reward with --reward FILE.py:FUNCTION", file)
 	}
 	s.specs = append(s.specs, file+":"+name)

@@ -87,7 +87,7 @@ func (r *Recipe) namesScriptModel() bool {
 		return false
 	}
 	loaded, loadedErr := os.Stat(r.result.Job.Model.Name)
-	named, namedErr := os.Stat(expandHome(r.options.Model))
+	named, namedErr := os.Stat(text.ExpandHome(r.options.Model))
 	return r.result.Job.Model.Name == r.options.Model || loadedErr == nil && namedErr == nil && os.SameFile(loaded, named)
 }
 

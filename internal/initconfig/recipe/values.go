@@ -3,8 +3,6 @@ package recipe
 import (
 	"encoding/json"
 	"math"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -284,16 +282,6 @@ func (r *Recipe) subtree(name string) map[string]any {
 		node[parts[len(parts)-1]] = r.get(key).typed()
 	}
 	return tree
-}
-
-// expandHome resolves a leading ~/, which a shell leaves in KEY=~/PATH.
-func expandHome(path string) string {
-	if rest, ok := strings.CutPrefix(path, "~/"); ok {
-		if home, err := os.UserHomeDir(); err == nil {
-			return filepath.Join(home, rest)
-		}
-	}
-	return path
 }
 
 // roundUp forgives the rounding error of a product that should be whole.

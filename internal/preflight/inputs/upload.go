@@ -2,6 +2,7 @@ package inputs
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"path"
@@ -184,4 +185,13 @@ func (files Files) Largest(n int) string {
 		largest = append(largest, fmt.Sprintf("%s (%s)", name, text.Bytes(files[name])))
 	}
 	return strings.Join(largest, ", ")
+}
+
+// CheckTables rejects the uploaded files of a Delta, Iceberg or Hudi table, whose log may stay behind. names are relative to dir.
+func (in Input) CheckTables(dir string, names []string) error {
+	var paths []string
+	for _, name := range names {
+		paths = append(paths, filepath.Join(dir, name))
+	}
+	return in.rows.CheckLocalTables(context.Background(), paths, nil)
 }
