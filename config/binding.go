@@ -137,7 +137,8 @@ func (b *Binding) grow(section *field) {
 			f.kind = mappingKind{}
 		case f.hasEntries():
 			f.origins, f.overrides = map[string]Source{}, section
-		case f.overrides != nil:
+		}
+		if f.overrides != nil && !f.hasEntries() {
 			f.help, f.limits, f.initial = f.overrides.help, f.overrides.limits, f.overrides.initial
 			continue
 		}
