@@ -89,6 +89,13 @@ func (d *document) trainsOnRenderedPrompt() bool {
 	return rowdecode.OtherRendering.MatchString(content) || endsWithReplyHeader(content)
 }
 
+// trainsOnRenderedReply reports whether a trained reply of d is a rendered turn or chat.
+func (d *document) trainsOnRenderedReply() bool {
+	return !d.Untrained && slices.ContainsFunc(d.Chat.Messages, func(m chat.Message) bool {
+		return m.Role == chat.Assistant && !m.NoLoss && rowdecode.OtherRendering.MatchString(m.Content)
+	})
+}
+
 const lostSystemWarning = "warning: the prompt of %s is already rendered, so it gets no system message or tools; put them into its text"
 
 // noteRendered tells the user how a prompt that was already rendered is treated.

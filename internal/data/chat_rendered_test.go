@@ -77,3 +77,30 @@ func TestTrainingOnRenderedPromptsWarns(t *testing.T) {
 		}
 	}
 }
+
+func TestRenderedRepliesAreReported(t *testing.T) {
+	const chatML = "{% for m in messages %}<|im_start|>{{ m.role }}\n{{ m.content }}<|im_end|>\n{% endfor %}{% if add_generation_prompt %}<|im_start|>assistant\n{% endif %}"
+	const start = `<|im_start|>user\nQ<|im_end|>\n<|im_start|>assistant\n`
+	for row, rendered := range map[string]bool{
+		`{"prompt":"Q","chosen":"` + start + `A","rejected":"` + start + `B"}`:     true,
+		`{"chosen":"` + start + `A","rejected":"` + start + `B"}`:                  false,
+		`{"prompt":"Q","completion":"<|im_start|>assistant\nA<|im_end|>"}`:         true,
+		`{"prompt":"Q","completion":"A turn begins with <|im_start|>assistant\n"}`: false,
+	} {
+		s := rowSettings(t, "a.jsonl", row)
+		s.SequenceLength, s.Template.Chat = 256, true
+		if strings.Contains(row, "chosen") {
+			s.Rows = rowdecode.PreferenceRows
+		}
+		if _, log := openAllowed(t, s, Options{Tokenizer: baseTokenizer(t, chatML)}); strings.Contains(log, "a reply looks like a rendered chat") != rendered {
+			t.Errorf("%s: got the log:\n%s", row, log)
+		}
+	}
+}
+
+func TestRenderedChatsInTextFileHaveNoLabels(t *testing.T) {
+	head := strings.Repeat("<|im_start|>user\nWhich fruit?<|im_end|>\n<|im_start|>assistant\nA fig.<|im_end|>\n", 30)
+	if problem, _ := describeStructure(head, "chats.txt"); problem != "" {
+		t.Errorf("got %q", problem)
+	}
+}

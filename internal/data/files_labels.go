@@ -183,7 +183,10 @@ func hasLabelPerLine(lines []string) bool {
 		return len(values)
 	}
 	areClasses := func(n int) bool { return n > 1 && linesPerLabel*n <= len(lines) }
-	last := func(line string) (string, bool) { i := strings.LastIndexAny(line, "\t;|"); return line[i+1:], i > 0 }
+	last := func(line string) (string, bool) {
+		i := strings.LastIndexAny(line, "\t;|")
+		return line[i+1:], i > 0 && !strings.HasPrefix(line[i:], "|>") // that ends a special token
+	}
 	integer := func(line string) (string, bool) { return line, strings.Trim(line, "-"+digits) == "" }
 	marked := func(line string) (string, bool) {
 		namesImage := pixels.HasExtension(line[:max(strings.IndexAny(line, "\t,;|#"), 0)])

@@ -23,6 +23,7 @@ type rowCounts struct {
 	noAnswer    error // of the first row that was left out for lack of an answer
 	noPrompt    tally // usable rows whose prompt is blank
 	rendered    tally // usable rows whose prompt the chat template wraps for a second time
+	markedUp    tally // usable rows with a reply that has the markup of a chat
 	emptyLists  tally // rows without an item of data.template.each
 
 	leftOutClasses map[string]int // the rows that gave no document, by classOf
@@ -67,6 +68,9 @@ func (n *rowCounts) add(d *document, err error) {
 		if d.trainsOnRenderedPrompt() {
 			n.rendered.add(d.Row)
 		}
+		if d.trainsOnRenderedReply() {
+			n.markedUp.add(d.Row)
+		}
 		n.missing[d.Missing].add(d.Row)
 	case errors.Is(err, rowdecode.ErrNoAnswer):
 		n.noAnswer = cmp.Or(n.noAnswer, err)
@@ -109,6 +113,7 @@ func (n *rowCounts) merge(other rowCounts) {
 	n.noAnswer = cmp.Or(n.noAnswer, other.noAnswer)
 	n.noPrompt.merge(other.noPrompt)
 	n.rendered.merge(other.rendered)
+	n.markedUp.merge(other.markedUp)
 	n.emptyLists.merge(other.emptyLists)
 	for class, rows := range other.leftOutClasses {
 		n.leaveOutClass(class, rows)
@@ -171,6 +176,10 @@ func (n rowCounts) report(r *reporter) {
 	if t := n.rendered; t.rows > 0 {
 		r.gateIfCommon(AllowTemplateMismatch, t.rows, total)("warning: the prompt looks like a rendered chat in %d of %s, such as %s, and the chat template wraps it again:\n"+
 			"  - give the plain messages instead\n  - or if the prompts are strings, set data.template.chat to false, without data.system", t.rows, of, t.first)
+	}
+	if t := n.markedUp; t.rows > 0 {
+		r.gateIfCommon(AllowTemplateMismatch, t.rows, total)("warning: a reply looks like a rendered chat in %d of %s, such as %s, so the model would learn to write that markup:\n"+
+			"  - give only the reply's text\n  - or if both answers of a pair are whole chats, remove the prompt's column", t.rows, of, t.first)
 	}
 	if headers := n.account.LeftOut[rowcount.RepeatedHeader]; headers > 0 {
 		log("data: "+text.LeftOutRows+"%s with a copy of the header", text.Count(headers, "line"))

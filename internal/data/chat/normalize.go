@@ -77,7 +77,7 @@ func (t *Template) probeDialect() (d dialect) {
 	}, false)
 	d.wrapsResults = strings.Contains(answered, resultOpen)
 	if ending, _ := t.ReplyEnding(); strings.HasPrefix(ending, "<") {
-		d.endTokens = []string{ending}
+		d.endTokens = []string{"<|endoftext|>", ending} // files for completion models end their answers with the first
 		if eos := t.special["eos_token"]; eos != "" {
 			d.endTokens = append(d.endTokens, eos)
 		}

@@ -102,6 +102,7 @@ var equivalentRows = map[string][]string{
 	"<user>Q</s><assistant>A</s>": {
 		chatRow(`{"role": "assistant", "content": "A", "tool_calls": [], "loss_weight": 1.0}`, `"chat_template_kwargs": {"brief": false}`),
 		chatRow(`{"role": "assistant", "content": "A</s>\n"}`),
+		chatRow(`{"role": "assistant", "content": "A<|endoftext|>"}`),
 	},
 	"<user>Q</s><assistant>[now {}]</s>": {
 		chatRow(callMessage(`[{"function": {"name": "now", "arguments": {}}}]`)),

@@ -3,7 +3,9 @@ package derive
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
 )
@@ -28,6 +30,11 @@ func checkUnused(cfg config.Config, open Open) error {
 	reject(t.MinLR > 0 && t.Schedule == "constant", "train.min_lr", ", because train.schedule is constant; change that, or")
 	reject(t.GRPO.KLEstimator != "" && t.GRPO.KLEstimator != "ratio_k3" && t.GRPO.Beta == 0,
 		"train.grpo.kl_estimator", ", because train.grpo.beta is 0; raise that, or")
+	if _, chosen := open.Given["train.objective"]; !chosen && !open.Complete { // even a default value shows that DPO was meant
+		for _, key := range slices.Sorted(maps.Keys(open.Given)) {
+			reject(strings.HasPrefix(key, "train.dpo."), key, ", because train.objective is sft; set that to dpo, or")
+		}
+	}
 	const noPlainText = ", because train.objective: dpo trains no plain text;"
 	reject(t.UsesPairs() && d.WholeRows, "data.whole_rows", noPlainText)
 	reject(t.UsesPairs() && d.TextKey != "" && d.TextKey != "text", "data.text_key", noPlainText)
