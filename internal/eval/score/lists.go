@@ -82,6 +82,9 @@ func itemsIn(a Answer, unit string) listItems {
 	return newListItems(a)
 }
 
+// Items returns a text for each item of the lists in a, sorted.
+func (a Answer) Items() []string { return newListItems(a).keys("") }
+
 // IsList reports whether a is a list, or an object that has only lists.
 func (a Answer) IsList() bool {
 	l := newListItems(a)

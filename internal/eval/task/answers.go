@@ -43,15 +43,36 @@ func (t *Task) beginReading(o Options, questions iter.Seq[*data.Question]) reply
 	t.aliases, t.onlyPrompts = o.Aliases, o.OnlyPrompts
 	t.keepsPlainText = !slices.ContainsFunc(t.tok.MissingBytes(), func(b byte) bool { return isPlain(rune(b)) })
 	f := o.format()
-	hasHashes := f.pattern == nil && f.marker == ""
+	isAuto := f.pattern == nil && f.marker == ""
+	hasHashes, rows := isAuto, 0
+	solutions := make([]int, len(solutionMarkers))
 	for q := range questions {
 		hasHashes = hasHashes && gsm8kAnswer.MatchString(q.Answer)
 		f.calls = f.calls || q.Tools != "" || expectsCall(*q)
+		if rows++; isAuto && rows <= maxCheckedRows {
+			countSolution(solutions, q.Answer)
+		}
 	}
+	i := slices.IndexFunc(solutions, func(n int) bool { return 10*n > 9*min(rows, maxCheckedRows) })
 	if hasHashes {
 		f.marker = score.Hashes
+	} else if i >= 0 && !f.calls {
+		f.marker = solutionMarkers[i]
 	}
 	return f
+}
+
+// solutionMarkers end worked solutions. Without them, a wrong result in the right words would score higher than a right one.
+var solutionMarkers = []score.Marker{score.Boxed, score.Tags, score.Phrase}
+
+// countSolution counts a text for each of solutionMarkers that marks a short result in it.
+func countSolution(counts []int, text string) {
+	const minSteps = 24 // bytes, more than those of any marker
+	for i, marker := range solutionMarkers {
+		if result, found := marker.Find(text, false); found && len(text) > 2*len(result)+minSteps {
+			counts[i]++
+		}
+	}
 }
 
 // readAnswers extracts the expected answers, and derives the format of replies from them.

@@ -99,11 +99,17 @@ func TestHeadlineFollowsTheRows(t *testing.T) {
 		metric           string
 		baseline         record.BaselineReply
 	}{
-		"sentences":  {words, sentence, score.ChrF, record.ConstantReply},
-		"echo":       {fluent, fluent, score.ChrF, record.CopiedInput},
-		"spelling":   {func(i int) string { return firstWord(i) + strings.Repeat("x", i%2) }, firstWord, score.EditF1, record.ConstantReply},
-		"labels":     {words, func(i int) string { return fmt.Sprint(i % 3) }, score.Accuracy, record.ConstantReply},
-		"ratings":    {words, rating, score.RSquared, record.ConstantReply},
+		"sentences": {words, sentence, score.ChrF, record.ConstantReply},
+		"echo":      {fluent, fluent, score.ChrF, record.CopiedInput},
+		"spelling":  {func(i int) string { return firstWord(i) + strings.Repeat("x", i%2) }, firstWord, score.EditF1, record.ConstantReply},
+		"labels":    {words, func(i int) string { return fmt.Sprint(i % 3) }, score.Accuracy, record.ConstantReply},
+		"ratings":   {words, rating, score.RSquared, record.ConstantReply},
+		"solutions": {words, func(i int) string { return fmt.Sprintf(`%s So it is \boxed{%d}.`, sentence(i), i) }, score.Accuracy, record.ConstantReply},
+		"rankings":  {words, func(i int) string { return []string{"[1, 2, 3]", "[2, 1, 3]", "[3, 2, 1]"}[i%3] }, score.Accuracy, record.ConstantReply},
+		"sorting": {
+			func(i int) string { return fmt.Sprintf("%s: [%d, %d] %[1]s", words(i), 100+i, i) },
+			func(i int) string { return fmt.Sprintf("[%d, %d]", i, 100+i) }, score.Accuracy, record.ConstantReply,
+		},
 		"extraction": {func(i int) string { return words(i) + " costs " + rating(i) + " " + words(i) }, rating, score.Accuracy, record.ConstantReply},
 		"arithmetic": {func(i int) string { return fmt.Sprintf("%d * 0.40 + 1/5", i) }, rating, score.Accuracy, record.ConstantReply},
 	} {

@@ -2,7 +2,9 @@ package task
 
 import (
 	"crypto/sha256"
+	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
@@ -87,11 +89,29 @@ func (t *Task) chooseScores() {
 	switch {
 	case calls:
 	case 2*lists > len(t.examples):
-		t.graded = score.ItemF1
+		if !t.asksForOrder(want) {
+			t.graded = score.ItemF1
+		}
 	case 2*sentences > len(t.examples):
 		t.graded = score.ChrF
 		t.hasSentences = true
 	}
+}
+
+var flatList = lazyregexp.New(`\[[^\[\]]+\]`)
+
+// asksForOrder reports whether the expected lists are rankings, to which item F1 gives full credit in any order.
+// Those of one length then have the same items, or most rearrange a list in their question.
+func (t *Task) asksForOrder(want []score.Answer) bool {
+	texts, sets, lengths := map[string]bool{}, map[string]bool{}, map[int]bool{}
+	rearranged := count(t.examples, func(_ int, x example) bool {
+		items := x.want.Items()
+		texts[x.Answer], sets[fmt.Sprint(items)], lengths[len(items)] = true, true, true
+		return len(items) > 1 && slices.ContainsFunc(flatList.FindAllString(x.UserText, -1), func(list string) bool {
+			return slices.Equal(score.Parse(list).Items(), items)
+		})
+	})
+	return score.ListUnit(want) == "" && (2*rearranged > len(want) || len(sets) == len(lengths) && len(texts) >= 2*len(sets))
 }
 
 var arithmetic = lazyregexp.New(`\d\s*[+*×÷^]\s*\d|\d [-/x] \d`)

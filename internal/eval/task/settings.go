@@ -28,7 +28,7 @@ type Settings struct {
 	// ForServer is no key. It makes LoadHeldOut keep the messages of each row.
 	ForServer bool `yaml:"-" json:"-"`
 
-	AnswerMarker string `yaml:"answer_marker" default:"auto" enum:"auto,none,boxed,tags,hashes,line,phrase,last_number" help:"Where a reply gives its answer, which is then compared by value: in a LaTeX box, in answer tags, after ####, after Answer:, after 'the answer is', or as its last number. none compares all text after a think block; so does auto, unless all expected texts end with ####."`
+	AnswerMarker string `yaml:"answer_marker" default:"auto" enum:"auto,none,boxed,tags,hashes,line,phrase,last_number" help:"Where a reply gives its answer, which is then compared by value: in a LaTeX box, in answer tags, after ####, after Answer:, after 'the answer is', or as its last number. none compares all text after a think block; so does auto, unless the expected texts are worked solutions with ####, a box, answer tags or that phrase."`
 	Aliases      bool   `yaml:"aliases" default:"false" help:"An expected answer that is a list, or a list of lists, accepts each of its items."`
 }
 
