@@ -70,7 +70,7 @@ func newAudits(c *corpus, of digestOf) []audit {
 		&promptCountAudit{},
 	}
 	if !c.split.holdsOutAll() {
-		audits = append(audits, &historyAudit{split: c.split})
+		audits = append(audits, &historyAudit{split: c.split, texts: map[uint64][]uint64{}})
 	}
 	if c.split.canLeak() {
 		audits = append(audits, &leakAudit{task: c.task, ownSplit: len(c.settings.Validation) == 0})

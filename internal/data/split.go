@@ -41,6 +41,9 @@ type assignment struct {
 
 	bytes int64    // of the current document's pieces so far
 	text  wordHash // likewise
+	// passages are those of the current document's pieces, if it is plain text. trainedPassages counts those of training.
+	passages        []uint64
+	trainedPassages int
 	// opening is the hash of the first words of the current text file. previous has both hashes of the document before it.
 	opening  uint64
 	previous struct{ opening, words uint64 }
@@ -49,10 +52,11 @@ type assignment struct {
 // placed is the last piece of a document, with its place in the split.
 type placed struct {
 	*document
-	index          int    // among the documents of the corpus
-	bytes          int64  // of all pieces
-	words          uint64 // hash of all pieces of plain text
-	opening        uint64 // hash of the first words of a text file
+	index          int      // among the documents of the corpus
+	bytes          int64    // of all pieces
+	words          uint64   // hash of all pieces of plain text
+	opening        uint64   // hash of the first words of a text file
+	passages       []uint64 // of a text file or an evaluated text; trained rows have none, since a template may fill most of each
 	prompt         promptID
 	draw           float64
 	held, excluded bool
@@ -94,6 +98,9 @@ func (s *split) add(piece *document) placed {
 		s.text.write(d.Text)
 		d.words = s.text.with("").sum
 	}
+	if d.Kind == rowdecode.PlainText && (d.isTextFile && s.trainedPassages < history.MaxPassages || d.file.validation || s.holdsOutAll()) {
+		s.passages = history.AppendPassages(s.passages, d.Text)
+	}
 	if d.isTextFile && !d.continued {
 		s.opening = hashOpening(d.Text)
 	}
@@ -101,6 +108,7 @@ func (s *split) add(piece *document) placed {
 		return d
 	}
 	d.opening, s.opening = s.opening, 0
+	d.passages, s.passages = s.passages, nil
 	head := s.previous
 	s.previous.opening, s.previous.words = d.opening, d.words
 	s.documents++
@@ -124,6 +132,7 @@ func (s *split) add(piece *document) placed {
 		source.scanned.add(d)
 	}
 	if !d.held {
+		s.trainedPassages += len(d.passages)
 		return d
 	}
 	s.heldDocs++
@@ -131,7 +140,12 @@ func (s *split) add(piece *document) placed {
 	if d.tail && !s.history.Has(content{words: head.words}.key(0)) { // an earlier stage may have cut the file elsewhere, or not at all
 		scored = append(scored, content{words: head.opening})
 	}
-	if s.seen.check(s.history, scored, piece.where) && !s.keepsSeen() {
+	known := s.history
+	if !s.corpus.settings.hasStoredSplit() && known.HasMost(d.passages) { // the key of the whole text then identifies it on resume
+		known = new(history.Set)
+		known.Add(content{words: d.words}.key(0))
+	}
+	if s.seen.check(known, scored, piece.where) && !s.keepsSeen() {
 		d.held, d.excluded = false, true
 		s.excluded.rows.Add(d.index)
 	} else {

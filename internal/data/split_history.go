@@ -104,12 +104,16 @@ type historyAudit struct {
 	split   *split
 	set     history.Set
 	heldOut []promptVariant
+	texts   map[uint64][]uint64 // the passages of each validation text, by the key of its words
 }
 
 func (a *historyAudit) add(d placed) {
 	if d.isTrained() {
 		trained, _ := d.historyContents()
 		addToHistory(&a.set, trained)
+		a.set.Add(d.passages...)
+	} else if d.held && d.file.validation && d.passages != nil {
+		a.texts[content{words: d.words}.key(0)] = d.passages
 	} else if d.held && d.prompt.variant != (promptVariant{}) {
 		a.heldOut = append(a.heldOut, d.prompt.variant)
 	}
@@ -118,6 +122,11 @@ func (a *historyAudit) add(d placed) {
 func (a *historyAudit) finish(r *scanResult) {
 	r.History = a.set.Encode()
 	r.heldOutVariants = a.split.findVariants(&a.set, a.heldOut)
+	for key, passages := range a.texts { // a leakAudit finds the exact repeats
+		if !a.split.corpus.settings.hasStoredSplit() && !a.set.Has(key) && a.set.HasMost(passages) {
+			r.heldOutVariants = append(r.heldOutVariants, key)
+		}
+	}
 	r.TaskVariants = a.split.findVariants(&a.set, a.split.corpus.task.variants())
 }
 

@@ -60,10 +60,22 @@ func findFrames(requests []string) frames {
 		lines := bytes.TrimLeftFunc(end, func(r rune) bool { return r != '\n' })
 		f.after = append(f.after, strings.TrimLeftFunc(string(end), isInWord), string(lines))
 	}
+	// A few words that only some requests have, such as "how do i", tell those apart, and are no instruction.
+	isOwn := func(frame string, has func(request, frame string) bool) bool {
+		if len(frame) >= minFrameBytes || strings.ContainsAny(frame, ":\n") {
+			return false
+		}
+		others := slices.DeleteFunc(slices.Clone(requests), func(r string) bool { return has(r, frame) })
+		return 2*len(others) > len(requests)
+	}
 	slices.Sort(f.before)
 	slices.Sort(f.after)
-	return frames{slices.Compact(f.before), slices.Compact(f.after)}
+	f.before = slices.DeleteFunc(slices.Compact(f.before), func(frame string) bool { return isOwn(frame, strings.HasPrefix) })
+	f.after = slices.DeleteFunc(slices.Compact(f.after), func(frame string) bool { return isOwn(frame, strings.HasSuffix) })
+	return f
 }
+
+const minFrameBytes = 16
 
 // sharedStarts returns prefixes that a tenth of the texts have, and at least three.
 func sharedStarts(texts [][]byte) (shared [][]byte) {

@@ -2,6 +2,8 @@ package data
 
 import (
 	"fmt"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -104,5 +106,41 @@ func TestPrepareHeldOutKeepsTrainedRowsOnlyIfNoOtherRemains(t *testing.T) {
 			t.Errorf("%+v: got %d rows and %+v", c, rows, s.Seen)
 		}
 		d.Close()
+	}
+}
+
+func TestTextInsideATrainedFileIsNotEvaluated(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, chatMLTemplate)}
+	lines := func(from, to int) (text string) {
+		for i := from; i < to; i++ {
+			text += fmt.Sprintf("Line %d has the number %d.\n", i, i*i*7919%100003)
+		}
+		return text
+	}
+	s := rowSettings(t, "book.txt", lines(0, 400))
+	dir := writeFiles(t, map[string]string{"inside.txt": lines(100, 200)[5:], "new.txt": lines(390, 500)})
+	s.Validation = []string{filepath.Join(dir, "inside.txt"), filepath.Join(dir, "new.txt")}
+	d, _ := openLogged(t, s, o)
+	if seen := d.Seen(); seen.Seen != 1 || !strings.Contains(seen.First, "inside.txt") {
+		t.Errorf("the run does not score %+v", seen)
+	}
+	s.Path, s.Validation, s.Seen = s.Validation, nil, &SeenFilter{History: d.History()}
+	held, err := PrepareHeldOut(t.Context(), s, o.Tokenizer, nil)
+	must(t, err)
+	defer held.Close()
+	if s.Seen.Seen != 1 || !strings.Contains(s.Seen.First, "inside.txt") {
+		t.Errorf("eval does not score %+v", s.Seen.SeenRows)
+	}
+}
+
+func TestShortOpeningsTellRequestsApart(t *testing.T) {
+	var requests []string
+	for i := range 40 {
+		requests = append(requests, fmt.Sprintf("%s %d times around the lot", []string{"jump", "walk", "run", "look"}[i%4], i))
+	}
+	f := findFrames(requests)
+	trained := f.inputs(turn{}, "jump 7 times around the lot")
+	if slices.ContainsFunc(f.inputs(turn{}, "walk 7 times around the lot"), func(c content) bool { return slices.Contains(trained, c) }) {
+		t.Errorf("the frames %q make different requests equal", f.before)
 	}
 }
