@@ -433,6 +433,9 @@ func (l *leakAudit) finish(r *scanResult) {
 	if l.ownSplit {
 		r.Stats.LeakedHeldOut = max(r.LeakedHeldOut, l.images.Recombined())
 	}
+	if l.ownSplit && l.task.heldOut {
+		r.Stats.LeakedTask = max(r.LeakedTask, min(l.images.Recombined(), r.TaskRows))
+	}
 }
 
 // dropTask removes what the leakAudit found about a task.

@@ -1,9 +1,12 @@
 package data
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
 
 func TestImagePathsAndFields(t *testing.T) {
@@ -53,5 +56,22 @@ func TestAnnouncedPointInPromptIsConverted(t *testing.T) {
 	s.Images.Coordinates = "pixels"
 	if _, err := Open(t.Context(), s, o); err == nil || !strings.Contains(err.Error(), "has no effect") {
 		t.Errorf("unconverted coordinates: got %v", err)
+	}
+}
+
+func TestHeldOutPairsOfTrainedImagesAreLeaked(t *testing.T) {
+	o := imageOptions(t)
+	o.Task.HeldOut = true
+	var content strings.Builder
+	for i := range 64 {
+		content.WriteString(imageRow(fmt.Sprintf(`["%d.png", "%d.png"]`, i/8, i%8), "<image><image>q", "a"))
+	}
+	s := imageSettings(t, o, "a.jsonl", content.String())
+	for i := range 8 {
+		writeBeside(t, s, fmt.Sprintf("%d.png", i), string(hubmodel.PNG(8, 8, uint64(i))))
+	}
+	s.Holdout = 0.2
+	if d, _ := openLogged(t, s, o); d.Stats.LeakedHeldOut == 0 || d.Stats.LeakedTask != d.Stats.TaskRows || d.Stats.TaskRows == 0 {
+		t.Errorf("got %+v", d.Stats)
 	}
 }
