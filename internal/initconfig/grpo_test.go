@@ -88,7 +88,9 @@ func TestGRPOAnswerMarkerAndCompletionLength(t *testing.T) {
 		"codes":          {row: `{"prompt": "%d?", "answer": "02134"}`, length: directLength, note: "exact text"},
 		"dates":          {row: `{"prompt": "%d?", "answer": "2020-01-05"}`, length: directLength, note: "exact text"},
 		"decimal comma":  {row: `{"prompt": "%d?", "answer": "12,25"}`, marker: score.Boxed, instructs: true, note: "decimal comma"},
-		"verl's object":  {row: `{"prompt": "%d?", "reward_model": {"ground_truth": {"target": 8}}}`, length: directLength, note: "whole object"},
+		"verl's object":  {row: `{"prompt": "%d in JSON?", "reward_model": {"ground_truth": {"target": 8}}}`, length: directLength},
+		"JSON field":     {row: asks(`Reply as {\"answer\": N, \"confidence\": P}.`), pattern: `"answer"\s*:\s*"?([^"\n]*?)"?\s*(?:,\s*"|\})`},
+		"list of one":    {row: `{"prompt": "%d?", "answer": ["15625"]}`, marker: score.LastNumber},
 		"box":            {row: asks(`Use \\boxed{}.`), marker: score.Boxed},
 		"tags":           {row: asks("Use <answer> tags."), marker: score.Tags},
 		"hashes":         {row: asks(`Put the result after \"####\".`), marker: score.Hashes},
@@ -116,6 +118,16 @@ func TestGRPOAnswerMarkerAndCompletionLength(t *testing.T) {
 			t.Errorf("%s: marker %q, %d tokens, system %q, %+v\n%s", name, s.Task.AnswerMarker,
 				s.GRPO.MaxCompletionLength, cfg.Data.System, cfg.Data.Template, steps)
 		}
+	}
+}
+
+func TestGRPORejectsObjectsThatNoPromptAsksFor(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	rows := repeatRow(`{"prompt": "Who is %d? Use <answer>.", "reward_model": {"ground_truth": {"target": ["Bob"]}}}`, 20)
+	_, _, err := initGRPO(t, rows, Options{Rewards: []string{"answer"}})
+	if err == nil || !strings.Contains(err.Error(), "--answer-column reward_model.ground_truth.NAME") {
+		t.Errorf("got %v", err)
 	}
 }
 

@@ -158,13 +158,30 @@ func (in Input) followEpisodes(followed *[]string, run config.Config) {
 				cmp.Or(used.MaxPromptLength, run.Data.SequenceLength-used.MaxCompletionLength))
 		}
 	}
-	if len(own.RewardWeights) == 0 && len(used.RewardWeights) > 0 &&
-		slices.Equal(reward.Names(own.Rewards), reward.Names(used.Rewards)) {
-		own.RewardWeights, *followed = used.RewardWeights, append(*followed, fmt.Sprint("train.grpo.reward_weights=", used.RewardWeights))
+	if weights := weightsFor(own.Rewards, used.Rewards, used.RewardWeights); len(own.RewardWeights) == 0 && weights != nil {
+		own.RewardWeights, *followed = weights, append(*followed, fmt.Sprint("train.grpo.reward_weights=", weights))
 	}
 	if used.RewardArguments != "" && !in.IsExplicit(reward.ArgumentsKey) && sharesFunction(own.Rewards, used.Rewards) {
 		own.RewardArguments, *followed = used.RewardArguments, append(*followed, reward.ArgumentsKey)
 	}
+}
+
+// weightsFor returns the weights of a run's rewards in the order of own, or nil if own has other rewards.
+func weightsFor(own, used []string, usedWeights []float64) (weights []float64) {
+	if len(own) != len(used) || len(usedWeights) != len(used) {
+		return nil
+	}
+	for i, name := range reward.Names(own) {
+		at := slices.Index(reward.Names(used), name)
+		if at < 0 {
+			return nil
+		}
+		if used[at] != own[i] && slices.Contains(used, own[i]) { // patterns are named by their order
+			at = slices.Index(used, own[i])
+		}
+		weights = append(weights, usedWeights[at])
+	}
+	return weights
 }
 
 // sharesFunction reports whether two lists of rewards have a Python function of the same name.

@@ -206,6 +206,25 @@ func TestMatchByNumberKeepsCodes(t *testing.T) {
 	}
 }
 
+func TestMatchByValueKeepsPadding(t *testing.T) {
+	for _, c := range []struct {
+		want, got string
+		matches   bool
+	}{
+		{"00101101", "00101101", true},
+		{"00101101", "101101", false},
+		{"03/06", "03/06.", true},
+		{"03/06", "06/12", false},
+		{"10/12", "05/06", false},
+		{"025", "25", true}, // AIME
+		{"2/4", "1/2", true},
+	} {
+		if Match(Parse(c.want).ByValue(), Parse(c.got)) != c.matches {
+			t.Errorf("%s for %s: want %t", c.got, c.want, c.matches)
+		}
+	}
+}
+
 func TestMatchWithoutCall(t *testing.T) {
 	want := Parse("I can only look up prices.").WithoutCall()
 	for got, right := range map[string]bool{

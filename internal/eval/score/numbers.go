@@ -16,7 +16,9 @@ var (
 	// plainNumber excludes leading zeros, which suggest an identifier, and commas other than those of thousands.
 	plainNumber = lazyregexp.New(`^-?(0|[1-9]\d*|[1-9]\d{0,2}(,\d{3})+)(\.\d+)?([eE][-+]?\d+)?$`)
 	// code has leading zeros, or a letter before a decimal, as ICD's V58.69 has. AIME pads its answers to three digits.
-	code         = lazyregexp.New(`^(0\d{3,}|(0\d\d|[A-Z]\d\d+)\.\d+)$`)
+	code = lazyregexp.New(`^(0\d{3,}|(0\d\d|[A-Z]\d\d+)\.\d+)$`)
+	// paddedDate is a day and a month, such as 03/06. No fraction has leading zeros.
+	paddedDate   = lazyregexp.New(`^(0\d/\d+|\d+/0\d)$`)
 	decimalToken = lazyregexp.New(`^(\d+(?:\.\d+)?|\.\d+)(?:[eE]([-+]?\d+))?$`)
 )
 

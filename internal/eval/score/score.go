@@ -56,8 +56,11 @@ func Parse(text string) Answer {
 // Verbatim returns an answer that is compared as text, whatever it contains.
 func Verbatim(text string) Answer { return Answer{text: text, verbatim: true} }
 
-// ByValue returns an expected answer that accepts other notations of its number or formula.
+// ByValue returns an expected answer that accepts other notations of its number or formula. A code such as 02134 stays text.
 func (a Answer) ByValue() Answer {
+	if code.MatchString(a.text) {
+		return a
+	}
 	if a.Kind() == Text || a.Kind() == JSON && !strings.Contains(a.text, `"`) { // [0, 1] is also an interval
 		a.meaning = parseValueOf(a.text)
 	}

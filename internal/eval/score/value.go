@@ -63,6 +63,9 @@ func parseValueOf(text string) (v value) {
 	if text = trimDecoration(text); spacedNumber.MatchString(text) {
 		text = strings.Join(strings.Fields(text), "")
 	}
+	if paddedDate.MatchString(text) {
+		return value{body: "date " + text}
+	}
 	if m := labelledChoice.FindStringSubmatch(text); m != nil && !otherChoice.MatchString(m[3]) {
 		if v = parseValueOf(strings.TrimSpace(m[3])); v.body == "" {
 			return value{body: m[1] + m[2]}

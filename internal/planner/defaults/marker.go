@@ -49,6 +49,7 @@ var patternForms = []struct {
 	pattern string
 }{
 	{lazyregexp.New(`</((?i:solution|result|final_answer|final))>`), `(?s)<$1>(.*?)</$1>`},
+	{lazyregexp.New(`"((?i:answer|final_answer))" ?:`), `"$1"\s*:\s*"?([^"\n]*?)"?\s*(?:,\s*"|\})`},
 }
 
 // messageText returns a prompt without most of the chat template's own tokens, which could look like a request.
@@ -83,7 +84,7 @@ func (c *Chooser) followRequest(prompts []*data.Prompt) (found bool) {
 			if m != nil {
 				request = m
 			}
-			return m != nil
+			return m != nil && (score.Parse(p.Answer).Kind() != score.JSON || strings.HasPrefix(m[0], "<")) // JSON is compared whole
 		}
 		if most(sample, isRequested) {
 			c.set(answerPatternKey, strings.ReplaceAll(f.pattern, "$1", request[1]), "the prompts ask for %q", strings.TrimLeft(request[0], `"'“`))
@@ -119,6 +120,9 @@ func (c *Chooser) chooseMarker(prompts []*data.Prompt) error {
 		return exit.User(fmt.Errorf(`--reward answer: no row has an answer among the columns %.40q; name its column with --answer-column, or use another reward`, (&data.Prompts{Train: prompts}).Columns()))
 	case len(answered) < len(prompts):
 		c.Notes = append(c.Notes, fmt.Sprintf("the answer reward skips the prompts without an answer: %d of %d", len(prompts)-len(answered), len(prompts)))
+	}
+	if err := c.unwrapAnswers(answered); err != nil {
+		return err
 	}
 	answers := make([]string, len(answered))
 	for i, p := range answered {
@@ -167,6 +171,29 @@ func (c *Chooser) chooseMarker(prompts []*data.Prompt) error {
 	return nil
 }
 
+var jsonRequest = lazyregexp.New(`(?i)json|\{\s*["']`)
+
+// unwrapAnswers handles the answers that a dataset wraps for its own reward function, and that no reply would equal:
+// lists of one item become aliases, and verl's objects are rejected unless the prompts ask for JSON. Only init does this.
+func (c *Chooser) unwrapAnswers(prompts []*data.Prompt) error {
+	if c.omitted != nil || c.fixed[answerPatternKey] {
+		return nil
+	}
+	if !slices.ContainsFunc(prompts, func(p *data.Prompt) bool { return len(score.Items(p.Answer)) != 1 }) {
+		c.set(aliasesKey, true, "each answer is a list of one item, so a reply may give just that")
+	}
+	isUnasked := func(p *data.Prompt) bool {
+		isObject := gjson.Get(p.Row, "reward_model.ground_truth").IsObject() && strings.HasPrefix(p.Answer, "{")
+		return isObject && !jsonRequest.MatchString(messageText(p))
+	}
+	if !most(prompts, isUnasked) {
+		return nil
+	}
+	return exit.User(fmt.Errorf("--reward answer: the answers are objects, such as %s, but the prompts do not ask for JSON%s",
+		text.Safef("%.60s", prompts[0].Answer), text.Remedies("select a member with --answer-column reward_model.ground_truth.NAME",
+			"ask for JSON in the prompts", "use a Python reward")))
+}
+
 // shortAnswer returns the marked result of a worked solution, the first of aliases, or else all of the answer.
 func (c *Chooser) shortAnswer(p *data.Prompt) string {
 	if answer, found := score.Boxed.FindExpected(p.Answer); found {
@@ -212,13 +239,8 @@ func (c *Chooser) noteAmbiguousAnswers(prompts []*data.Prompt) {
 	}
 	note(0, func(p *data.Prompt) bool {
 		isInterval := !strings.Contains(p.Answer, `"`) && !gjson.Get(p.Row, "answer").IsArray()
-		return !c.fixed[aliasesKey] && !isInterval && score.Items(p.Answer) != nil
+		return !c.fixed[aliasesKey] && !c.cfg.Train.Task.Aliases && !isInterval && score.Items(p.Answer) != nil
 	}, "lists", "a reply must give the whole list as JSON; if each item is a right answer, add --set "+aliasesKey+"=true")
-	note(0, func(p *data.Prompt) bool {
-		return gjson.Get(p.Row, "reward_model.ground_truth").IsObject() && strings.HasPrefix(p.Answer, "{")
-	},
-		"objects in verl's ground_truth", "a reply must give the whole object as JSON"+
-			text.Remedies("select a member with --answer-column reward_model.ground_truth.NAME", "use a Python reward"))
 	note(0.1, func(p *data.Prompt) bool { return decimalComma.MatchString(p.Answer) },
 		"read as two numbers", "if that is a decimal comma, replace it with a point")
 }
