@@ -51,13 +51,19 @@ func (x imageIndex) find(c chat.Column) string {
 	return path
 }
 
+// isImageID reports whether a cell has a value under a name such as image_id or imgId.
+func isImageID(c chat.Column) bool {
+	name := chat.NameWords(c.Name)
+	return len(name) == 2 && chat.IsImage(name[0]) && name[1] == "id" && !chat.IsEmpty(c.Value)
+}
+
 func isFileWord(word string) bool {
 	return slices.Contains([]string{"id", "file", "filename", "name", "photo", "picture", "frame"}, word)
 }
 
 // findImageIDs returns an unread column in which nearly all of a file's first rows have the ids of various images, and one of those.
 func (x *decoder) findImageIDs(f *file, a *columnAudit, index imageIndex) (column, image string) {
-	if len(index.byStem) == 0 {
+	if len(index.byStem) == 0 && !a.readsImages {
 		return "", ""
 	}
 	in, err := f.contents().Open()
@@ -71,7 +77,11 @@ func (x *decoder) findImageIDs(f *file, a *columnAudit, index imageIndex) (colum
 	n, found := 0, map[string][]string{}
 	for row := range x.probed.read(f, in, options) {
 		for _, cell := range chat.AppendColumns(nil, row) {
-			if path := index.find(cell); path != "" && !a.read(cell.Name) {
+			path := index.find(cell)
+			if path == "" && a.readsImages && isImageID(cell) { // the images may be anywhere
+				path = "images/" + cell.Value.String() + ".jpg"
+			}
+			if path != "" && !a.read(cell.Name) {
 				name := strings.Clone(cell.Name)
 				if found[name] = append(found[name], path); len(found[name]) == 1 {
 					names = append(names, name)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
 )
 
 func TestUnreadMediaIsFoundByContent(t *testing.T) {
@@ -84,6 +86,37 @@ func TestUnreadImageIDsStopTheRun(t *testing.T) {
 			must(t, err)
 		} else {
 			wantError(t, err, c.problem)
+		}
+	}
+}
+
+func TestImageIDsWithoutFilesStopVisionModel(t *testing.T) {
+	o, content := imageOptions(t), numbered(`{"prompt": "Q%d", "completion": "A", "image_id": 90%[1]d}`, 20)
+	s := imageSettings(t, o, "a.jsonl", content)
+	s.MinKept = defaultMinKept
+	_, err := Open(t.Context(), s, o)
+	wantError(t, err, `without the images in its column "image_id"`)
+	_, err = Open(t.Context(), tolerantSettings(t, map[string]string{"d/a.jsonl": content}), Options{Tokenizer: baseTokenizer(t, "")})
+	must(t, err)
+}
+
+func TestAugmentedCopiesAreNotHeldOut(t *testing.T) {
+	o := imageOptions(t)
+	for originals, stops := range map[int]bool{10: true, 30: false} {
+		content := ""
+		for i := range 30 {
+			content += withColumns(turnsRow("<image>q", "a"), fmt.Sprintf(`"image": "%d_jpg.rf.%d.png"`, i%originals, i))
+		}
+		s := imageSettings(t, o, "a.jsonl", content)
+		s.MinKept, s.Holdout = defaultMinKept, 0.2
+		for i := range 30 {
+			writeBeside(t, s, fmt.Sprintf("%d_jpg.rf.%d.png", i%originals, i), string(hubmodel.PNG(8, 8, uint64(i))))
+		}
+		_, err := Open(t.Context(), s, o)
+		if stops {
+			wantError(t, err, "augmented copies")
+		} else {
+			must(t, err)
 		}
 	}
 }

@@ -35,6 +35,8 @@ var markdownImage = lazyregexp.New(`!\[[^\]]*\]\([^)\s]+\.(png|jpe?g|gif|webp|bm
 type rowHints struct {
 	answerPairs int                    // rows whose output is a list of two sentences
 	splits      map[string]splitValues // by the column of images, and by each unread one
+	firstCopy   map[string]string      // of each image that Roboflow has exported, by its original's name
+	augmented   int                    // rows with another copy of such an image
 }
 
 type splitValues struct{ training, heldOut bool }
@@ -53,6 +55,7 @@ func (a *columnAudit) addHints(cells chat.Columns, d *document) {
 	for _, c := range cells {
 		value, isImage := c.Value.Str, c.Name == d.imageColumn
 		if isImage { // as in test/1.png
+			a.hints.addCopy(value)
 			value = path.Base(path.Dir(value))
 		}
 		isTraining, isHeldOut := value == "train", slices.Contains(heldOutValues, value)
@@ -67,6 +70,22 @@ func (a *columnAudit) addHints(cells chat.Columns, d *document) {
 		}
 		seen := a.hints.splits[c.Name]
 		a.hints.splits[strings.Clone(c.Name)] = splitValues{seen.training || isTraining, seen.heldOut || isHeldOut}
+	}
+}
+
+// addCopy counts the augmented copies of an image, which Roboflow names ORIGINAL.rf.HASH.jpg.
+func (h *rowHints) addCopy(name string) {
+	original, _, isCopy := strings.Cut(name, ".rf.")
+	if !isCopy {
+		return
+	}
+	if h.firstCopy == nil {
+		h.firstCopy = map[string]string{}
+	}
+	if first := h.firstCopy[original]; first == "" {
+		h.firstCopy[strings.Clone(original)] = strings.Clone(name)
+	} else if first != name {
+		h.augmented++
 	}
 }
 
@@ -97,6 +116,10 @@ func (r columnReport) reportHints(f file, a *columnAudit) {
 		r.gate(AllowUnusedData)(`warning: %s: column "output" seems to have a chosen and a rejected answer, which would be trained as one list%s`,
 			f.path, text.Remedies("for DPO, use gofsdp init --prompt-column instruction --answer-column output.0 --rejected-column output.1",
 				"to train the first, use --answer-column output.0"))
+	}
+	if 3*a.hints.augmented >= a.rows && r.settings.Holdout > 0 && len(r.settings.Validation) == 0 {
+		r.gate(AllowLeakedRows)("warning: %s has augmented copies of its images, so copies of held-out images would be trained%s",
+			f.name, text.Remedies("set data.validation to the export's split valid", "set data.holdout to 0"))
 	}
 	for _, column := range slices.Sorted(maps.Keys(a.hints.splits)) {
 		if seen := a.hints.splits[column]; seen.training && seen.heldOut && !a.splits.isMixed() {

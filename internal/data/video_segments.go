@@ -19,7 +19,7 @@ const segmentTemplate = `{{ [{"role": "user", "content": [{"type": "video", "vid
 	`{"type": "text", "text": question}]}] | chat }}`
 
 var (
-	timeName = lazyregexp.New(`^((video|clip|segment|time|frame) )?(start|begin|end|stop)( (time|frame|secs?|seconds?|s|ms))?$`)
+	timeName = lazyregexp.New(`^((video|clip|segment|time|frame) )?(start|begin|end|stop)( (time|timestamp|frame|secs?|seconds?|s|ms))?$`)
 	spanName = lazyregexp.New(`^(timestamps?|segments?|span|window)$`)
 	timeText = lazyregexp.New(`\d+([.:]\d+)*`)
 )

@@ -133,7 +133,8 @@ func TestUnreadSegmentColumnsStopTheRun(t *testing.T) {
 	}
 	for columns, want := range map[string]bool{
 		`"start": 1.5`: true, `"end_time": "00:01:02"`: true, `"videoStart": 3`: true, `"timestamps": [1, 2.5]`: true,
-		`"start_ms": 900`: true, `"segment": {"start": 1, "end": 2}`: true, `"timestamp": 1699999999`: false,
+		`"stop_timestamp": "00:00:07.50"`: true,
+		`"start_ms": 900`:                 true, `"segment": {"start": 1, "end": 2}`: true, `"timestamp": 1699999999`: false,
 		`"start": 12.5`: false, `"start": "12.50"`: false, `"duration": 3`: false, `"ending": "He leaves."`: false, `"end": true`: false,
 		`"start": "0:12.5"`: false, `"start": 12.47`: false, `"start_ms": 12500`: false, `"start": 12.5, "end": 20`: true,
 		`"start": 12.5, "end": 12.5`: true,

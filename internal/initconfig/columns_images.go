@@ -30,7 +30,8 @@ func (cf *columnFinder) findImages(ctx context.Context, r *defaults.Reader, set 
 	} else if cf.isFixed(set, "images.column") && images.Column == "" {
 		return nil
 	}
-	if cf.imported != nil && images.Column == "" { // the recipe reads none
+	hasImageParts := strings.Contains(set.settings.Template.Prompt, `"image":`)
+	if (cf.imported != nil || hasImageParts) && images.Column == "" { // the recipe or the template says which are read
 		return nil
 	}
 	column, cause := set.settings.FindImageColumn(ctx)

@@ -29,7 +29,9 @@ func (cf *columnFinder) findMedia(ctx context.Context, r *defaults.Reader, set *
 	videos := &set.settings.Videos
 	named := set.settings
 	if named.Videos.Column = columns.WithoutStars(set.names.Image); named.Videos.Column != "" {
-		if column, cause := named.FindVideoColumn(ctx); column != "" || cause != nil {
+		column, cause := named.FindVideoColumn(ctx)
+		named.Images.Column = named.Videos.Column
+		if image, _ := named.FindImageColumn(ctx); column != "" || cause != nil && image == "" { // an embedded image is no video
 			videos.Column = named.Videos.Column
 			return cf.findVideos(ctx, r, set)
 		}

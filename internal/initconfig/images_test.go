@@ -128,6 +128,12 @@ func TestImageClassesAreTrainedByName(t *testing.T) {
 		writeFile(t, "rows.parquet", file.String())
 	}
 	write()
+	named, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.parquet"}, Columns: columns.Names{Image: "image"}}, t.Logf)
+	must(t, err)
+	defer named.Close()
+	if d := named.draft.cfg.Data; d.Images.Column != "image" || d.Videos.Column != "" {
+		t.Errorf("--image-column gives the images %q and the videos %q", d.Images.Column, d.Videos.Column)
+	}
 	c, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.parquet"}}, t.Logf)
 	must(t, err)
 	defer c.Close()
@@ -178,5 +184,34 @@ func TestListsBesideImagesAreNotTrainedAsJSON(t *testing.T) {
 	writeFile(t, "rows.jsonl", repeatRow(`{"image": "0.png", "QA": [{"q": "Q%d", "a": "A"}]}`, 40))
 	if _, _, err := initAndRead(t, Options{Data: []string{"rows.jsonl"}}); !strings.Contains(fmt.Sprint(err), "QA.*.q") {
 		t.Errorf("a list of questions: got %v", err)
+	}
+}
+
+func TestCaptionInListIsNotItsOwnPrompt(t *testing.T) {
+	enterTempDir(t)
+	must(t, errors.Join(hubmodel.Write("model", 2), hubmodel.AddImageSupport("model")))
+	writeFile(t, "0.png", string(hubmodel.PNG(8, 8, 0)))
+	writeFile(t, "rows.jsonl", repeatRow(`{"image": "0.png", "sentences": [{"raw": "A dog %d sits."}, {"raw": "A pup %[1]d."}]}`, 40))
+	for _, answer := range []string{"sentences.*.raw", "sentences.0.raw"} {
+		_, first, err := initAndRead(t, Options{Data: []string{"rows.jsonl"}, Columns: names(answer)})
+		if err != nil || first[0].Answer != "A dog 0 sits." || strings.Contains(first[0].Prompt, "dog") {
+			t.Errorf("%s: got %+v, %v", answer, first, err)
+		}
+	}
+}
+
+func TestTemplateWithImagePartsNeedsNoImageColumn(t *testing.T) {
+	enterTempDir(t)
+	must(t, errors.Join(hubmodel.Write("model", 2), hubmodel.AddImageSupport("model")))
+	writeFile(t, "0.png", string(hubmodel.PNG(8, 8, 0)))
+	writeFile(t, "1.png", string(hubmodel.PNG(8, 8, 1)))
+	writeFile(t, "rows.jsonl", repeatRow(`{"before": "0.png", "after": "1.png", "question": "Q%d", "answer": "A%[1]d"}`, 40))
+	const parts = `{"type": "image", "image": before}, {"type": "image", "image": after}, {"type": "text", "text": question}`
+	set := []string{`data.template.prompt={{ [{"role": "user", "content": [` + parts + `]}] | chat }}`, "data.template.completion={{ answer }}"}
+	c, err := New(t.Context(), Options{Model: "model", Data: []string{"rows.jsonl"}, Set: set}, t.Logf)
+	must(t, err)
+	defer c.Close()
+	if column := c.draft.cfg.Data.Images.Column; column != "" {
+		t.Errorf("the image column is %q", column)
 	}
 }

@@ -114,8 +114,8 @@ func nameBeforeBox(before string) string {
 	return strings.TrimPrefix(m[1], "and ")
 }
 
-// reference matches a label of Qwen-VL or Qwen2-VL, which applies to the boxes after it.
-var reference = lazyregexp.New(`(?:<ref>|<\|ref\|>|<\|object_ref_start\|>)([^<]*)<`)
+// reference matches a label of Qwen-VL, Qwen2-VL or Pascal VOC, which applies to the boxes after it.
+var reference = lazyregexp.New(`(?:<ref>|<object>\s*<name>|<\|ref\|>|<\|object_ref_start\|>)([^<]*)<`)
 
 // classKey matches the other keys under which an object has its class or its action.
 var classKey = lazyregexp.New(`(?i)^(?:name|(?:\w+_)?(?:action|category|class|cls|label|type)(?:_id|_name)?)$`)

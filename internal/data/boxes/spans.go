@@ -19,7 +19,7 @@ func (s Span) IsReversed() bool { return s.End < s.Start }
 
 const (
 	timeText = `((?:\d+:){0,2}\d+(?:\.\d+)?)`
-	timeUnit = `(?: ?(?:seconds?|secs?|s))?`
+	timeUnit = `(?: ?(?:seconds?|secs?|s|秒))?`
 	// maxSpans bounds those that are read from one answer.
 	maxSpans = 100
 )
@@ -27,7 +27,7 @@ const (
 // spanText matches [2, 10], 13.4-28.1, 0:13 to 0:28, and a named start and end. Each alternative has two groups.
 var spanText = lazyregexp.New(`(?i)(?:[\[(]|^)\s*["']?` + timeText + timeUnit + `["']?,\s*["']?` + timeText + timeUnit + `["']?\s*(?:[\])]|$)|` +
 	`(?:start|begin)\D{1,16}` + timeText + `\D{0,24}end\D{1,16}` + timeText + `|` +
-	timeText + timeUnit + `>? ?(?:-|–|~|to|and|until) ?<?` + timeText)
+	timeText + timeUnit + `>? ?(?:-|–|~|to|and|until|到|至) ?<?` + timeText)
 
 func seconds(text string) (total float64) {
 	for part := range strings.SplitSeq(text, ":") {

@@ -163,7 +163,9 @@ func (t *Table) guess(given Names, rewards bool) Guess {
 	g := &guesser{Names: given, Sure: true, table: t}
 	g.free = slices.DeleteFunc(slices.Clone(t.columns), func(c *column) bool {
 		isGiven := func(path string) bool { return strings.HasPrefix(c.path+".", path+".") }
-		return len(c.filled) == 0 || c.parent.isMetadata() || slices.ContainsFunc(given.Columns(), isGiven)
+		holdsAnswer := func(path string) bool { return strings.HasPrefix(withoutIndexes(path)+".", c.path+".") }
+		return len(c.filled) == 0 || c.parent.isMetadata() || slices.ContainsFunc(given.Columns(), isGiven) ||
+			slices.ContainsFunc(given.Answers, holdsAnswer)
 	})
 	if t.each != nil { // the questions and answers of other lists are not those of the item
 		item := WithoutStars(t.each.starred()) + "."

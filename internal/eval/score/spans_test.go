@@ -43,6 +43,9 @@ func TestPointsAndLabelsAreNotSpans(t *testing.T) {
 	if !AreSpans(parseEach("[2, 10]", "13.4-28.1", "never")) {
 		t.Error("spans are not recognized")
 	}
+	if !AreSpans(parseEach("从12秒到30秒", "2至10秒")) {
+		t.Error("spans in Chinese are not recognized")
+	}
 	for _, others := range [][]Answer{parseEach("(20, 500)", "(700, 30)", "(4, 9)"), parseEach("left", "2-3 people", "up")} {
 		if AreSpans(others) {
 			t.Errorf("%v are taken for spans", others)
