@@ -66,6 +66,9 @@ func (r *twinRun) initArgs() []string {
 	args := slices.Concat([]string{"init", "run.yaml", "--force", "--model", r.provideModel(r.base)}, r.writeRows(), setFlags(r.Loss))
 	settings := map[string]string{}
 	maps.Copy(settings, r.Parts)
+	if r.Base == "" && !r.isGRPO() {
+		settings["train.export"] = "f32" // bf16 moves the loss of some deep, narrow models by nearly 1%
+	}
 	if r.Replay {
 		args = append(args, "--replay")
 	}
@@ -203,12 +206,8 @@ func (r *twinRun) checkExport() {
 		r.checkExportedReward(got.Reward.Mean)
 		return
 	}
-	tolerance := r.tolerance()
-	if r.Base == "" {
-		tolerance = max(tolerance, 5e-3) // the export is rounded to bf16
-	}
 	want, _ := r.record.Figures.BitsPerByte.Get()
-	r.expectClose("the export's bits per byte", got.BitsPerByte, want, tolerance)
+	r.expectClose("the export's bits per byte", got.BitsPerByte, want, r.tolerance())
 }
 
 // checkExportedReward allows a few other replies only where the run makes no claim about its export.
