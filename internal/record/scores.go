@@ -79,9 +79,10 @@ type ListScore struct {
 	Recall    float64 `json:"recall"`
 	F1        float64 `json:"f1"`
 	Baseline  float64 `json:"baseline"` // of F1
-	// Unit is "spans" for tags such as B-PER, "positions" for other lists with an item per token, and empty
-	// for items in any order.
-	Unit string `json:"unit,omitempty"`
+	// Unit is "spans" for tags such as B-PER, "positions" for other lists with an item per token, "order" for items
+	// that must be in the expected order, and empty for items in any order.
+	Unit       string  `json:"unit,omitempty"`
+	AnyOrderF1 float64 `json:"any_order_f1,omitempty"` // if Unit is "order"
 }
 
 // PointScore covers the examples that expect a box. A reply is a hit if its only point is inside that box.

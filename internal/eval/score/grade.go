@@ -144,7 +144,7 @@ func (g Grader) gradeStructure(want, got Answer) (grade record.Grade) {
 		grade = compareItems(expected.texts(g.ListUnit), reply.texts(g.ListUnit), itemFailures)
 	}
 	if g.Metric == ItemF1 {
-		grade.Score = newOverlap(expected.keys(g.ListUnit), reply.keys(g.ListUnit)).f1()
+		grade.Score = expected.overlap(reply, g.ListUnit).f1()
 	}
 	return grade
 }
@@ -173,15 +173,14 @@ func compareItems(wanted, given []string, kinds [3]string) (grade record.Grade) 
 
 // texts is keys for a reader, in the answer's order.
 func (l listItems) texts(unit string) (texts []string) {
-	lists := slices.SortedFunc(slices.Values(l.lists), func(a, b fieldList) int { return strings.Compare(a.path, b.path) })
-	for _, list := range lists {
+	for _, list := range l.lists {
 		field := ""
 		if list.path != "" {
 			field = strings.ReplaceAll(strings.TrimSuffix(list.path, "."), `"`, "") + ": "
 		}
 		for i, item := range list.items {
 			text := field + jsonText(item)
-			if unit != "" {
+			if unit == SpanUnit || unit == PositionUnit {
 				text += fmt.Sprint(" at ", i)
 			}
 			texts = append(texts, text)

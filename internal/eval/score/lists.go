@@ -35,6 +35,7 @@ func newListItems(a Answer) (l listItems) {
 		}
 	}
 	l.add("", value)
+	slices.SortFunc(l.lists, func(a, b fieldList) int { return strings.Compare(a.path, b.path) })
 	return l
 }
 
@@ -53,7 +54,8 @@ func (l *listItems) add(path string, value any) {
 	}
 }
 
-// keys returns what is counted in a unit of ListUnit, sorted. Each also identifies the field that holds its list.
+// keys returns what is counted in a unit of ListUnit, sorted unless that is OrderUnit. Each also identifies the field
+// that holds its list.
 func (l listItems) keys(unit string) (keys []string) {
 	for _, list := range l.lists {
 		if unit == SpanUnit {
@@ -70,8 +72,18 @@ func (l listItems) keys(unit string) (keys []string) {
 			keys = append(keys, key)
 		}
 	}
-	slices.Sort(keys)
+	if unit != OrderUnit {
+		slices.Sort(keys)
+	}
 	return keys
+}
+
+// overlap compares the expected lists with those of a reply, in a unit of ListUnit.
+func (l listItems) overlap(reply listItems, unit string) overlap {
+	if unit == OrderUnit {
+		return orderedOverlap(l.keys(unit), reply.keys(unit))
+	}
+	return newOverlap(l.keys(unit), reply.keys(unit))
 }
 
 // itemsIn returns the lists of an answer. Among span tags, a single one is the list of a one-word sentence.
@@ -82,8 +94,8 @@ func itemsIn(a Answer, unit string) listItems {
 	return newListItems(a)
 }
 
-// Items returns a text for each item of the lists in a, sorted.
-func (a Answer) Items() []string { return newListItems(a).keys("") }
+// ItemKeys returns a key for each item of the lists in a, sorted.
+func (a Answer) ItemKeys() []string { return newListItems(a).keys("") }
 
 // IsList reports whether a is a list, or an object that has only lists.
 func (a Answer) IsList() bool {
@@ -100,7 +112,8 @@ func CompareLists(want, got []Answer) (_ *record.ListScore, influence []float64)
 		key    string
 		repeat int // within its answer
 	}
-	var total overlap
+	var total, anyOrder overlap
+	var sequences [][]string
 	examples := 0
 	counts := make([]overlap, len(want))
 	frequency := map[occurrence]int{}
@@ -110,9 +123,14 @@ func CompareLists(want, got []Answer) (_ *record.ListScore, influence []float64)
 		if lists.lists == nil && w.value == nil {
 			continue
 		}
-		expected := lists.keys(unit)
-		counts[i] = newOverlap(expected, itemsIn(got[i], unit).keys(unit))
+		expected, reply := lists.keys(unit), itemsIn(got[i], unit)
+		counts[i] = lists.overlap(reply, unit)
 		examples, total = examples+1, total.add(1, counts[i])
+		if unit == OrderUnit {
+			sequences = append(sequences, expected)
+			anyOrder = anyOrder.add(1, lists.overlap(reply, ""))
+			continue
+		}
 		var last occurrence
 		for _, key := range expected {
 			last.repeat++
@@ -134,6 +152,9 @@ func CompareLists(want, got []Answer) (_ *record.ListScore, influence []float64)
 	for _, n := range slices.Backward(slices.Sorted(maps.Values(frequency))) {
 		constant = constant.add(1, overlap{got: examples, common: n})
 		s.Baseline = max(s.Baseline, constant.f1())
+	}
+	if unit == OrderUnit {
+		s.Baseline, s.AnyOrderF1 = orderedBaseline(sequences), anyOrder.f1()
 	}
 	influence = make([]float64, len(want))
 	for i, c := range counts {

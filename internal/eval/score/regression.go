@@ -5,6 +5,7 @@ import (
 	"math"
 	"math/big"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/record"
@@ -105,6 +106,56 @@ func (s *Scale) IsContinuous() bool {
 		}
 	}
 	return 2*fractions > len(s.values)
+}
+
+// NumbersAreLabels reports whether expected numbers name classes, as the ICD-9 codes 401.9 and 250.00 do. known counts the
+// answers of these and of other rows. A quantity is about as frequent as the next value on its scale, whereas a code
+// repeats alone.
+func NumbersAreLabels(want []Answer, known map[string]int) bool {
+	var values []float64
+	for text := range known {
+		if x, _, ok := Verbatim(text).ByNumber().number(); ok {
+			values = append(values, x)
+		}
+	}
+	slices.Sort(values)
+	repeated := 0
+	for _, w := range want {
+		if known[w.text] > 1 {
+			repeated++
+		}
+	}
+	hasNeighbors := func(stepsPerUnit float64) bool {
+		step, neighbors := 1/stepsPerUnit, 0
+		for _, w := range want {
+			x, _, _ := w.number()
+			for _, next := range []float64{x - step, x + step} {
+				// The tolerance covers rounded thirds.
+				if i, _ := slices.BinarySearch(values, next-step/20); i < len(values) && values[i] <= next+step/20 {
+					neighbors++
+				}
+			}
+		}
+		return neighbors >= repeated // half of the two neighbors of each
+	}
+	return hasSignificantZeros(want) || 4*repeated > len(want) && !slices.ContainsFunc(scaleSteps, hasNeighbors)
+}
+
+// scaleSteps are the numbers of steps into which ratings, their means and measurements divide a unit.
+var scaleSteps = []float64{1, 2, 3, 4, 5, 6, 8, 10, 20, 100, 1000}
+
+// hasSignificantZeros reports whether over one in 20 numbers end like 250.00, although many have fewer decimals.
+// Quantities are printed either with a fixed number of decimals or without such zeros.
+func hasSignificantZeros(want []Answer) bool {
+	padded, short := 0, 0
+	for _, w := range want {
+		if _, fraction, _ := strings.Cut(w.text, "."); len(fraction) == 1 {
+			short++
+		} else if len(fraction) == 2 && fraction[1] == '0' {
+			padded++
+		}
+	}
+	return 20*padded > len(want) && 4*short > len(want)
 }
 
 // predicted returns the value of a reply. One that is no number, or is further off than the far end of the

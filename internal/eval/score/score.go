@@ -18,7 +18,7 @@ import (
 )
 
 // Version rises when a correction changes scores, so that older ones are not compared with new ones.
-const Version = 6
+const Version = 7
 
 const (
 	maxBytes = 1 << 20
@@ -33,6 +33,7 @@ type Answer struct {
 	calls     []call
 	malformed int // <tool_call> blocks that are not calls
 	verbatim  bool
+	ordered   bool // see InOrder
 
 	// An expected answer may accept other replies than its own text.
 	meaning     value    // replies of this value

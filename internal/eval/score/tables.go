@@ -147,10 +147,16 @@ func jsonRows(s *record.JSONScore) [][]string {
 	return rows
 }
 
-var listTitles = map[string]string{"": "List items", SpanUnit: "Spans of token tags", PositionUnit: "List items by position"}
+var listTitles = map[string]string{
+	"": "List items", SpanUnit: "Spans of token tags", PositionUnit: "List items by position", OrderUnit: "List items in the expected order",
+}
 
 func listRows(s *record.ListScore) [][]string {
-	return [][]string{{"precision", Format(ItemF1, s.Precision)}, {"recall", Format(ItemF1, s.Recall)}, {"F1", Format(ItemF1, s.F1)}}
+	rows := [][]string{{"precision", Format(ItemF1, s.Precision)}, {"recall", Format(ItemF1, s.Recall)}, {"F1", Format(ItemF1, s.F1)}}
+	if s.Unit == OrderUnit {
+		rows = append(rows, []string{"F1 in any order", Format(ItemF1, s.AnyOrderF1)})
+	}
+	return rows
 }
 
 func boxRows(s *record.BoxScore) [][]string {

@@ -12,6 +12,7 @@ import (
 const (
 	SpanUnit     = "spans"
 	PositionUnit = "positions"
+	OrderUnit    = "order"
 )
 
 const outsideTag = "O"
@@ -30,8 +31,12 @@ func tagsInText(text string) (tags []any) {
 	return tags
 }
 
-// ListUnit returns what CompareLists counts for these expected answers: SpanUnit, PositionUnit, or "" for items in any order.
+// ListUnit returns what CompareLists counts for these expected answers: SpanUnit, PositionUnit, OrderUnit, or "" for items
+// in any order.
 func ListUnit(want []Answer) string {
+	if len(want) > 0 && want[0].ordered {
+		return OrderUnit
+	}
 	expected := make([]listItems, len(want))
 	for i, w := range want {
 		expected[i] = newListItems(w)

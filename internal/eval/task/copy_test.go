@@ -104,6 +104,11 @@ func TestHeadlineFollowsTheRows(t *testing.T) {
 		"spelling":  {func(i int) string { return firstWord(i) + strings.Repeat("x", i%2) }, firstWord, score.EditF1, record.ConstantReply},
 		"labels":    {words, func(i int) string { return fmt.Sprint(i % 3) }, score.Accuracy, record.ConstantReply},
 		"ratings":   {words, rating, score.RSquared, record.ConstantReply},
+		"stars":     {words, func(i int) string { return []string{"2.5", "3.0", "3.5", "4.5", "3.5", "4.0"}[i%6] }, score.RSquared, record.ConstantReply},
+		"codes":     {words, func(i int) string { return []string{"401.9", "414.01", "428.1", "584.9"}[i%4] }, score.Accuracy, record.ConstantReply},
+		"rare codes": {
+			words, func(i int) string { return fmt.Sprint(250+7*i, []string{".00", ".9", ".31", ".4"}[i%4]) }, score.Accuracy, record.ConstantReply,
+		},
 		"solutions": {words, func(i int) string { return fmt.Sprintf(`%s So it is \boxed{%d}.`, sentence(i), i) }, score.Accuracy, record.ConstantReply},
 		"rankings":  {words, func(i int) string { return []string{"[1, 2, 3]", "[2, 1, 3]", "[3, 2, 1]"}[i%3] }, score.Accuracy, record.ConstantReply},
 		"sorting": {
@@ -119,6 +124,37 @@ func TestHeadlineFollowsTheRows(t *testing.T) {
 			if h.Metric != c.metric || h.BaselineReply != c.baseline {
 				t.Errorf("%s: got the %v, against %s", name, h, h.BaselineReply)
 			}
+		}
+	}
+}
+
+func TestItemF1CountsOrderUnlessListsAreSets(t *testing.T) {
+	list := func(order ...int) func(int) string {
+		return func(i int) string {
+			return fmt.Sprintf(`["k%d", "k%d", "k%d"]`, 100+3*i+order[0], 100+3*i+order[1], 100+3*i+order[2])
+		}
+	}
+	prose := func(i int) string { return fmt.Sprintf("%s K%d, K%d or K%d", words(i), 101+3*i, 102+3*i, 100+3*i) }
+	for name, c := range map[string]struct {
+		question func(int) string
+		order    []int
+		reversed float64
+	}{
+		"recommendations":  {words, []int{1, 2, 0}, 1.0 / 3},
+		"ranking of names": {prose, []int{2, 0, 1}, 1.0 / 3},
+		"sorting of names": {prose, []int{0, 1, 2}, 1.0 / 3},
+		"extraction":       {prose, []int{1, 2, 0}, 1},
+		"sorted tags":      {words, []int{0, 1, 2}, 1},
+	} {
+		task := questionTask(t, Options{}, c.question, list(c.order...))
+		slices.Reverse(c.order)
+		o := scoreReplies(task, texts(list(c.order...))...)
+		r := task.Result(nil, o, 0)
+		if h := score.TaskHeadline(r); h.Metric != score.ItemF1 || h.Value != c.reversed || task.Replies(o)[0].Score != c.reversed {
+			t.Errorf("%s: reversed lists have the %v, want %v", name, h, c.reversed)
+		}
+		if s := r.Score.Lists; max(s.F1, s.AnyOrderF1) != 1 || s.Baseline <= 0 || s.Baseline > 0.2 {
+			t.Errorf("%s: got %+v", name, s)
 		}
 	}
 }

@@ -91,10 +91,25 @@ func (t *Task) chooseScores() {
 	case 2*lists > len(t.examples):
 		if !t.asksForOrder(want) {
 			t.graded = score.ItemF1
+			t.markOrderedLists(want)
 		}
 	case 2*sentences > len(t.examples):
 		t.graded = score.ChrF
 		t.hasSentences = true
+	}
+}
+
+// markOrderedLists makes item F1 count the order of the items, unless the rows show that it has no meaning.
+func (t *Task) markOrderedLists(want []score.Answer) {
+	inputs := make([]string, len(want))
+	for i, x := range t.examples {
+		inputs[i] = x.input
+	}
+	if score.ListUnit(want) != "" || score.AreSets(want, inputs) {
+		return
+	}
+	for i := range t.examples {
+		t.examples[i].want = want[i].InOrder()
 	}
 }
 
@@ -105,10 +120,10 @@ var flatList = lazyregexp.New(`\[[^\[\]]+\]`)
 func (t *Task) asksForOrder(want []score.Answer) bool {
 	texts, sets, lengths := map[string]bool{}, map[string]bool{}, map[int]bool{}
 	rearranged := count(t.examples, func(_ int, x example) bool {
-		items := x.want.Items()
+		items := x.want.ItemKeys()
 		texts[x.Answer], sets[fmt.Sprint(items)], lengths[len(items)] = true, true, true
 		return len(items) > 1 && slices.ContainsFunc(flatList.FindAllString(x.UserText, -1), func(list string) bool {
-			return slices.Equal(score.Parse(list).Items(), items)
+			return slices.Equal(score.Parse(list).ItemKeys(), items)
 		})
 	})
 	return score.ListUnit(want) == "" && (2*rearranged > len(want) || len(sets) == len(lengths) && len(texts) >= 2*len(sets))
@@ -117,9 +132,10 @@ func (t *Task) asksForOrder(want []score.Answer) bool {
 var arithmetic = lazyregexp.New(`\d\s*[+*×÷^]\s*\d|\d [-/x] \d`)
 
 // isRegression reports whether the answers are estimates of a quantity. A number that is calculated, or is
-// extracted from the question, must be exact.
+// extracted from the question, must be exact, and so must a code.
 func (t *Task) isRegression(want []score.Answer) bool {
-	if scale := score.NewScale(want); scale == nil || !scale.IsContinuous() || t.format.extracts() {
+	scale := score.NewScale(want)
+	if scale == nil || !scale.IsContinuous() || t.format.extracts() || score.NumbersAreLabels(want, t.known) {
 		return false
 	}
 	exact := count(t.examples, func(_ int, x example) bool {
