@@ -15,6 +15,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
 func (in Input) followRun(ctx context.Context, run config.Config) (followed []string) {
@@ -31,6 +32,12 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 	// Each row of another file gets the instruction once, whatever its layout. The run's own files are read as it read them.
 	if !isRunData && !isTask || in.IsExplicit(InstructionKey) || in.IsExplicit(PromptKey) {
 		run.Data.Instruction, run.Data.Template = in.Trained.Instruction.String(), withoutInstruction(run.Data.Template)
+	}
+	if !isRunData && !isTask {
+		if earlier, ok := in.earlierTemplates(ctx, run); ok {
+			earlier.Chat = run.Data.Template.Chat
+			run.Data.Template, run.Data.Rows = earlier, data.FormatAuto
+		}
 	}
 	if t := &run.Data.Template; in.IsExplicit(completionKey) && t.Prompt != "" && t.Chosen == "" {
 		t.Completion = rows.Template.Completion // the rows need not have the run's answers
@@ -87,6 +94,42 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 		inherit(&followed, "train.task.think", &in.Task.Think, task.Think)
 	}
 	return followed
+}
+
+// earlierTemplates returns the templates of the latest earlier stage that can read the rows, if run cannot find their
+// answers. A first stage's test file lacks the pairs of a DPO stage.
+func (in Input) earlierTemplates(ctx context.Context, run config.Config) (rowdecode.Template, bool) {
+	var earlier Model
+	if !store.IsURI(run.Model) {
+		earlier.readRun(ctx, run.Model, 1)
+	}
+	if earlier.Run == nil || len(run.Data.Sources) > 0 {
+		return rowdecode.Template{}, false
+	}
+	d := readDatasets(ctx, config.Config{Data: *in.Rows})[0]
+	canRead := func(t rowdecode.Template) bool {
+		return d.hasColumns(t.Prompt + t.Completion + t.Chosen + t.Rejected + t.Text)
+	}
+	if own := run.Data.Template; d.table == nil || canRead(own) || !own.IsSet() && d.layout().Answers != nil {
+		return rowdecode.Template{}, false
+	}
+	for range maxStages {
+		stage := earlier.Run
+		if stage == nil {
+			break
+		} else if t := stage.Data.Template; t.Completion+t.Chosen != "" && canRead(t) {
+			t = withoutInstruction(t)
+			if t.Prompt != "" && d.hasColumns(run.Data.Template.Prompt) {
+				t.Prompt = run.Data.Template.Prompt
+			}
+			return t, true
+		}
+		earlier = Model{}
+		if !store.IsURI(stage.Model) {
+			earlier.readRun(ctx, stage.Model, 1)
+		}
+	}
+	return rowdecode.Template{}, false
 }
 
 // sharesImages reports whether the files are in the folder of the run's data, and their paths do not start

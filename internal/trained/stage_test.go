@@ -1,8 +1,10 @@
 package trained
 
 import (
+	"cmp"
 	"maps"
 	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/config"
@@ -54,6 +56,38 @@ func TestRunWithoutHoldoutHashKeepsItsSplit(t *testing.T) {
 		}
 		if got := m.Run.Data.HoldoutHash; got != want {
 			t.Errorf("%s: the run has %q, want %q", settings, got, want)
+		}
+	}
+}
+
+func TestLaterStageReadsRowsWithEarlierTemplates(t *testing.T) {
+	t.Chdir(t.TempDir())
+	write := func(name, content string) {
+		if err := cmp.Or(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, []byte(content), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, name := range []string{"sft/run.json", "dpo/run.json", "sft/model/config.json"} {
+		write(name, "{}")
+	}
+	write("sft/config.yaml", `data: {path: [a.jsonl], template: {prompt: "{{ text }}", completion: "{{ intent }}"}}`)
+	const pairs = `{prompt: "{{ text }}", chosen: "{{ good }}", rejected: "{{ bad }}"}`
+	for _, c := range []struct{ template, row, completion string }{
+		{"{}", `{"text": "Hi", "intent": "greet"}`, "{{ intent }}"},
+		{pairs, `{"text": "Hi", "intent": "greet"}`, "{{ intent }}"},
+		{pairs, `{"text": "Hi", "intent": "greet", "good": "Yes?", "bad": "No."}`, ""},
+		{"{}", `{"text": "Hi", "intent": "greet", "prompt": "Hi", "chosen": "Yes?", "rejected": "No."}`, ""},
+	} {
+		write("dpo/config.yaml", "model: sft/model\ntrain: {objective: dpo}\ndata: {path: [b.jsonl], template: "+c.template+"}")
+		write("test.jsonl", c.row+"\n")
+		for _, forLoss := range []bool{true, false} {
+			var cfg config.Config
+			config.Bind(&cfg).Set("data.path=[test.jsonl]")
+			in := Input{Args: cfg.Data.Path, Rows: &cfg.Data, ForLoss: forLoss, Log: t.Logf}
+			in.Trained.readRunIn(t.Context(), "dpo/", "model", 1)
+			if err := cmp.Or(in.Trained.ConfigErr, in.Follow(t.Context())); err != nil || cfg.Data.Template.Completion != c.completion {
+				t.Errorf("%s after %s: got %+v and error %v", c.row, c.template, cfg.Data.Template, err)
+			}
 		}
 	}
 }
