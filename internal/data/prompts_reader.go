@@ -241,7 +241,7 @@ func (r *promptReader) render(p *pendingPrompt) {
 		Chat: q.Chat, HasReasoning: q.HasReasoning, HasCells: q.HasCells,
 		PromptIDs: q.PromptIDs, Where: q.Where, Row: q.Row, Prompt: q.Prompt, Reply: q.Reply, Input: d.promptInput(*q, *s),
 		Answer: q.Answer, UserText: q.UserText, ToolCalls: q.ToolCalls, Tools: q.Tools, Turns: encodeTurns(d.turns),
-		Trained: encodeContents(id.trained), Scored: encodeContents(id.scored), Variant: id.variant.encode(),
+		Trained: encodeContents(id.trained), Scored: encodeContents(id.scored), Variant: encodeContents(id.variant),
 	}
 	for _, image := range q.Images {
 		row.ImageIDs = append(row.ImageIDs, image.FirstID)

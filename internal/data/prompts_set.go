@@ -404,7 +404,7 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 func (r *promptSet) unseenPrompts(held []promptRow) (unseen []*Prompt) {
 	variants := make([]promptVariant, len(held))
 	for i, row := range held {
-		variants[i] = decodeVariant(row.variant)
+		variants[i] = decodeContents(row.variant)
 	}
 	if keys := r.split.findVariants(&r.trained, variants); keys != nil {
 		r.split.excludeVariants(keys)

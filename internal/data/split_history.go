@@ -17,7 +17,7 @@ import (
 var ErrAllSeen = errors.New("the model was trained on the prompts of all rows")
 
 // SeenReason says why a run does not score the rows of SeenRows.
-const SeenReason = "this or an earlier stage trains on their prompts, ignoring case and closing punctuation"
+const SeenReason = "this or an earlier stage trains on their prompts, ignoring case, closing punctuation and shared instructions"
 
 // SeenRows counts the evaluated rows whose prompt is in a model's history.
 type SeenRows struct {
@@ -114,7 +114,7 @@ func (a *historyAudit) add(d placed) {
 		a.set.Add(d.passages...)
 	} else if d.held && d.file.validation && d.passages != nil {
 		a.texts[content{words: d.words}.key(0)] = d.passages
-	} else if d.held && d.prompt.variant != (promptVariant{}) {
+	} else if d.held && d.prompt.variant != nil {
 		a.heldOut = append(a.heldOut, d.prompt.variant)
 	}
 }

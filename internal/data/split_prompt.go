@@ -68,7 +68,7 @@ func (h promptHasher) identify(d *document) (id promptID) {
 				inputs = append(inputs, loose)
 			}
 			if i == first && i == h.common.firstOwnTurn(turns) {
-				id.variant = promptVariant{exact: t.question(), loose: loose}
+				id.variant = append(promptVariant{t.question()}, inputs...)
 			}
 		}
 		id.trained = slices.Concat(id.trained, questions, inputs)

@@ -8,15 +8,13 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/history"
 )
 
-// A variant is an evaluated row whose prompt the same run trains in another form: in another case, with other closing
-// punctuation, or as a later turn of a chat. The split does not keep such rows together, so they are not scored, as if
-// an earlier stage had trained them. A leakAudit finds the exact repeats.
+// A variant is an evaluated row whose request the same run trains in another form: in another case, with other closing
+// punctuation, under another instruction, or as a later turn of a chat. The split does not keep such rows together, so they
+// are not scored, as if an earlier stage had trained them. A leakAudit finds the exact repeats.
 
-// promptVariant has two of a row's promptID.scored. It is zero for a row that no single request identifies.
-type promptVariant struct {
-	exact content
-	loose content // ignores case, closing punctuation and earlier turns
-}
+// promptVariant has a row's exact question, and then the forms of its request by which a history finds it.
+// It is nil for a row that no single request identifies.
+type promptVariant []content
 
 func trimClosingPunctuation(request string) string {
 	return strings.TrimRight(request, ".?!…。？！؟। \t\r\n")
@@ -29,8 +27,11 @@ func (s *split) findVariants(trained *history.Set, evaluated []promptVariant) (k
 		return nil
 	}
 	for _, v := range evaluated {
-		if key := v.loose.key(0); v != (promptVariant{}) && trained.Has(key) && !trained.Has(v.exact.key(v.exact.system)) {
-			keys = append(keys, key)
+		if v == nil || trained.Has(v[0].key(v[0].system)) {
+			continue
+		}
+		if i := slices.IndexFunc(v[1:], func(request content) bool { return trained.Has(request.key(0)) }); i >= 0 {
+			keys = append(keys, v[1+i].key(0))
 		}
 	}
 	return keys
@@ -70,10 +71,3 @@ func (x taskIndex) variants() (all []promptVariant) {
 
 // TaskVariants returns the history keys of the rows of Options.Task whose prompts the training split has in another form.
 func (d *Data) TaskVariants() []uint64 { return slices.Clone(d.found().TaskVariants) }
-
-func (v promptVariant) encode() string { return encodeContents([]content{v.exact, v.loose}) }
-
-func decodeVariant(encoded string) promptVariant {
-	contents := decodeContents(encoded)
-	return promptVariant{exact: contents[0], loose: contents[1]}
-}

@@ -33,7 +33,8 @@ func variantSettings(t *testing.T, prompts ...string) Settings {
 func TestVariantsOfTrainedPromptsAreNotEvaluated(t *testing.T) {
 	o := Options{Tokenizer: baseTokenizer(t, chatMLTemplate)}
 	for evaluated, want := range map[string]int{
-		"buy #?": 40, "Buy #": 40, "BUY # .": 40, "buy #。": 40, "sell #": 0, "buy -#": 0, "Hi|Yes?|buy #": 0,
+		"buy #?": 40, "Buy #": 40, "BUY # .": 40, "buy #。": 40, "Answer briefly: buy #": 40, "Hi|Yes?|buy #": 40,
+		"buy # or #": 0, "buy -#": 0,
 	} {
 		other := variantSettings(t, evaluated).Path
 		for objective, s := range map[string]Settings{
@@ -69,6 +70,19 @@ func TestHoldoutKeepsOnlyPromptsWithoutTrainedVariant(t *testing.T) {
 	s.HoldoutHash = HoldoutHashInput
 	if d, _ := openLogged(t, s, o); d.Seen().Seen != 0 {
 		t.Errorf("a stored split lost %d rows", d.Seen().Seen)
+	}
+}
+
+func TestHoldoutLeavesOutRequestsTrainedUnderAnotherInstruction(t *testing.T) {
+	s := variantSettings(t, "直接回答：#", "判断并解释：# 请说明关键原因。")
+	d, _ := openLogged(t, s, Options{Tokenizer: baseTokenizer(t, chatMLTemplate)})
+	for row := 0; row < 80; row += 2 {
+		if d.held.Has(row) != d.held.Has(row+1) {
+			t.Errorf("only one of rows %d and %d is held out", row+1, row+2)
+		}
+	}
+	if d.Rows().HeldOut == 0 || d.Seen().Seen == 0 {
+		t.Errorf("got %+v", d.Rows())
 	}
 }
 

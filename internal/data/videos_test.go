@@ -247,7 +247,8 @@ func TestSegmentsOfAVideoStayInOneSplit(t *testing.T) {
 	var rows strings.Builder
 	for video := range 12 {
 		for rate := 1; rate <= 3; rate++ {
-			rows.WriteString(videoRow(fmt.Sprintf(`[{"video": ["A.png"%s], "fps": %d}]`, strings.Repeat(`, "B.png"`, video), rate), "<video>q", "a"))
+			rows.WriteString(videoRow(fmt.Sprintf(`[{"video": ["A.png"%s], "fps": %d}]`, strings.Repeat(`, "B.png"`, video), rate),
+				fmt.Sprint("<video>q", video, rate), "a"))
 		}
 	}
 	s := imageSettings(t, o, "a.jsonl", rows.String())
