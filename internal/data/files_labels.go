@@ -1,12 +1,14 @@
 package data
 
 import (
-	"bytes"
+	"fmt"
 	"io"
 	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
@@ -23,8 +25,8 @@ const (
 	linesPerLabel    = 10
 )
 
-// Files of equally many lines are parallel, as sources and their translations are, unless they are numbered shards.
-const maxParallelFiles, minParallelLines, maxParallelBytes = 8, 100, 256 << 20
+// maxLineFiles bounds the files that may each be a class, or one side of parallel texts.
+const maxLineFiles = 64
 
 // A folder per class has at least minClassTexts files, whose mean size is that of a review or an article.
 const minClassTexts, maxClassTextBytes = 50, 4 << 10
@@ -40,31 +42,46 @@ func (r columnReport) reportLabelledText() {
 			classes[0], classes[1], text.Remedies("put the texts and their labels in one table", "to train on them as text, set data.format to text"))
 		return
 	}
-	if len(r.files) > maxLabelledFiles {
+	if len(r.files) > maxLineFiles {
 		return
 	}
-	byLines := map[int]string{}
+	var lineFiles []string
 	for i := range r.files {
 		f := &r.files[i]
 		if f.textBytes == 0 || f.validation || f.source != nil && f.source.decoder != r.decoder {
 			continue
 		}
-		if problem, remedy := describeStructure(readTextHead(f), f.path); problem != "" {
+		head := readTextHead(f)
+		if problem, remedy := describeStructure(head, f.path); problem != "" && len(r.files) <= maxLabelledFiles {
 			r.gate(AllowUnusedData)("warning: %s would be read as plain text, although %s%s",
 				f.path, problem, text.Remedies(remedy, "to train on it as text, set data.format to text"))
 			return
 		}
-		if len(r.files) == 1 || len(r.files) > maxParallelFiles || f.textBytes > maxParallelBytes {
-			continue
+		if isLineFile(head, f.path) {
+			lineFiles = append(lineFiles, f.path)
 		}
-		lines := countLines(f)
-		if other := byLines[lines]; other != "" && lines >= minParallelLines && !strings.ContainsAny(filepath.Base(f.path), digits) {
-			r.gate(AllowUnusedData)("warning: %s and %s would be read as plain text, although each has %d lines, as parallel files do%s",
-				other, f.path, lines, text.Remedies("join them into one table, as paste does", "to train on them as text, set data.format to text"))
-			return
-		}
-		byLines[lines] = f.path
 	}
+	if len(lineFiles) > 1 && 2*len(lineFiles) >= len(r.files) {
+		r.gate(AllowUnusedData)("warning: %s and %s would be read as plain text, although each has a text per line, as classes or translations do%s",
+			lineFiles[0], lineFiles[1],
+			text.Remedies("put the texts and their labels or translations in one table", "to train on them as text, set data.format to text"))
+	}
+}
+
+// className matches the name of a file that is neither a numbered shard nor a title.
+var className = lazyregexp.New(`^[\pL\pM._-]{1,32}$`)
+
+// isLineFile reports whether a file with this head has rows. Prose has blank lines or indents between its paragraphs.
+func isLineFile(head, path string) bool {
+	lines, breaks := 0, 0
+	for line := range strings.Lines(head) {
+		lines++
+		if first, _ := utf8.DecodeRuneInString(line); unicode.IsSpace(first) {
+			breaks++
+		}
+	}
+	return lines >= minLabelledLines && breaks <= lines/minLabelledLines &&
+		className.MatchString(filepath.Base(path)) && !isScript(path) && filepath.Ext(path) != ".md"
 }
 
 // classFolders returns the folders of many short .txt files. A name with a digit is that of a shard or a date.
@@ -95,21 +112,6 @@ func readTextHead(f *file) string {
 	return string(head[:strings.LastIndexByte(string(head), '\n')+1])
 }
 
-// countLines returns 0 if the file cannot be read. The scan has reported that.
-func countLines(f *file) (n int) {
-	in, err := f.contents().Open()
-	if err != nil {
-		return 0
-	}
-	defer in.Close()
-	for buffer := make([]byte, labelledHead); err == nil; {
-		var size int
-		size, err = in.Read(buffer)
-		n += bytes.Count(buffer[:size], []byte("\n"))
-	}
-	return n
-}
-
 // startOfRows matches JSON or Python objects, alone or in a list.
 var startOfRows = lazyregexp.New(`^\s*(\[\s*)?\{\s*["'][\w ]+["']\s*:`)
 
@@ -117,11 +119,15 @@ var startOfRows = lazyregexp.New(`^\s*(\[\s*)?\{\s*["'][\w ]+["']\s*:`)
 func describeStructure(head, path string) (problem, remedy string) {
 	lines := strings.FieldsFunc(head, func(r rune) bool { return r == '\n' || r == '\r' })
 	isTxt := strings.EqualFold(filepath.Ext(path), ".txt")
-	switch {
-	case len(lines) < minTableLines:
+	if len(lines) < minTableLines {
+		return "", ""
+	}
+	switch delimiter := findDelimiter(lines); {
 	case isTxt && startOfRows.MatchString(head):
 		return "it seems to have rows of JSON", "name the file itself, and not its directory; each row must be valid JSON"
-	case !isScript(path) && isDelimited(lines):
+	case !isScript(path) && len(delimiter) > 1:
+		return fmt.Sprintf("it seems to be a table with %q between its cells", delimiter), "convert it to a CSV file"
+	case !isScript(path) && delimiter != "":
 		return "it seems to be a table", "name the file itself, set data.format to csv, and " + columns.Hint
 	case len(lines) >= minLabelledLines && hasLabelPerLine(lines[1:]): // the first may be a header
 		return "each line seems to have a label", "put the texts and their labels in one table, such as a CSV file"
@@ -133,28 +139,47 @@ func describeStructure(head, path string) (problem, remedy string) {
 
 var numberRow = lazyregexp.New(`^\s*-?\d[\d.eE+-]*(\s+-?\d[\d.eE+-]*)+\s*$`)
 
-// isDelimited reports whether nine tenths of the lines have the same number of cells, and more than one. An indent is no cell,
-// and neither is a line's own number or a clause after a comma and a space.
-func isDelimited(lines []string) bool {
-	return slices.ContainsFunc([]string{"\t", "|||", ","}, func(delimiter string) bool {
-		byCount, numbers := map[int]int{}, map[string]bool{}
-		for _, line := range lines {
-			line = strings.TrimSpace(line)
-			if number := lineNumber.FindString(line); number != "" && !numbers[number] {
-				line, numbers[number] = line[len(number):], true
-			}
-			if delimiter == "," {
-				line = proseCommas.ReplaceAllString(line, "")
-			}
-			if n := strings.Count(line, delimiter); n > 0 {
-				if byCount[n]++; 10*byCount[n] >= 9*len(lines) {
-					return true
-				}
+// findDelimiter returns a delimiter that gives nine tenths of the lines the same number of cells, and more than one, or "".
+func findDelimiter(lines []string) string {
+	delimiters := []string{"\t", ","}
+	for _, match := range symbolDelimiter.FindAllStringSubmatch(tags.ReplaceAllString(lines[len(lines)/2], ""), maxDelimiters) {
+		delimiters = append(delimiters, match[1])
+	}
+	for _, delimiter := range delimiters {
+		if isDelimited(lines, delimiter) {
+			return delimiter
+		}
+	}
+	return ""
+}
+
+// isDelimited counts no indent as a cell, and neither a line's own number or a clause after a comma and a space.
+func isDelimited(lines []string, delimiter string) bool {
+	byCount, numbers := map[int]int{}, map[string]bool{}
+	for _, line := range lines {
+		line = strings.TrimSpace(line)
+		if number := lineNumber.FindString(line); number != "" && !numbers[number] {
+			line, numbers[number] = line[len(number):], true
+		}
+		if delimiter == "," {
+			line = proseCommas.ReplaceAllString(line, "")
+		}
+		if n := strings.Count(line, delimiter); n > 0 {
+			if byCount[n]++; 10*byCount[n] >= 9*len(lines) {
+				return true
 			}
 		}
-		return false
-	})
+	}
+	return false
 }
+
+// symbolDelimiter matches symbols between two cells that are no punctuation, such as ##, :: or +++$+++.
+var symbolDelimiter = lazyregexp.New(`[\pL\pN].*?(\|+|[#$%&+@^~_:][#$%&+@^~_:!]+)\s*[\pL\pN]`)
+
+const maxDelimiters = 8
+
+// tags matches markup and special tokens.
+var tags = lazyregexp.New(`<[^<>]*>`)
 
 // lineNumber matches a first cell such as 17 or Gen 1:1.
 var lineNumber = lazyregexp.New(`^[^\t]{0,20}\d\t`)

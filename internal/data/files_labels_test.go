@@ -35,6 +35,16 @@ func TestLabelsAreNotTrainedAsPlainText(t *testing.T) {
 		"CSV":            {map[string]string{"d/a.txt": "question,answer\n" + numbered(`Ship %d?,"Late, again."`, 12)}, label},
 		"leading label":  {map[string]string{"d/a.txt": numbered("0 dull film %d\n1 fine film %[1]d", 30)}, label},
 		"parallel lines": {map[string]string{"d/a.en.txt": numbered("Ship %d", 100), "d/a.de.txt": numbered("Schiff %d", 100)}, label},
+		"line classes":   {map[string]string{"d/pos.txt": numbered("Fine film %d", 70), "d/neg.txt": numbered("Dull film %d", 50)}, label},
+		"hashes":         {map[string]string{"d/a.txt": numbered("AB%d 0.0 6.9##a person sits down.", 12)}, label},
+		"colons":         {map[string]string{"d/a.txt": numbered("%d::A film::Comedy", 12)}, label},
+		"long delimiter": {map[string]string{"d/a.txt": numbered("L%d +++$+++ ANN +++$+++ Hello.", 12)}, label},
+		"bars":           {map[string]string{"d/a.txt": numbered("Ship %d? ||| Late.", 12)}, label},
+		"books":          {map[string]string{"d/emma.txt": numbered("Ship %d\nis late.\n", 40), "d/kim.txt": numbered("Boat %d\nis here.\n", 30)}, ""},
+		"indented books": {map[string]string{"d/春.txt": numbered("\u3000\u3000船%d。", 60), "d/秋.txt": numbered("\u3000\u3000车%d。", 70)}, ""},
+		"subtitles":      {map[string]string{"d/my talk.txt": numbered("so ship %d", 60), "d/a vlog.txt": numbered("and boat %d", 70)}, ""},
+		"special tokens": {map[string]string{"d/a.txt": numbered("Ship %d<|sep|>is late.", 12)}, ""},
+		"chat log":       {map[string]string{"d/a.txt": numbered("1/2/21, 10:%d - Ann: Hello!", 60)}, ""},
 		"shards":         {map[string]string{"d/a1.txt": numbered("Ship %d", 100), "d/a2.txt": numbered("Boat %d", 100)}, ""},
 		"sums":           {map[string]string{"d/a.txt": numbered("0 + %d = %[1]d\n1 * %[1]d = %[1]d", 30)}, ""},
 		"CoNLL":          {map[string]string{"d/a.txt": numbered("Oslo B-LOC\nhas O\n%d O\n", 30)}, label},
@@ -70,5 +80,25 @@ func TestLabelsAreNotTrainedAsPlainText(t *testing.T) {
 			}
 			openLogged(t, s, o)
 		})
+	}
+}
+
+func TestCaptionsOfOtherFilesAreNotTrainedAsPlainText(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, "")}
+	for _, extension := range []string{"pdf", "wav", "svg"} {
+		for sentences, stops := range map[int]bool{1: true, 100: false} {
+			files := map[string]string{}
+			for i := range 8 {
+				files[fmt.Sprintf("d/%d.%s", i, extension)] = "\x00"
+				files[fmt.Sprintf("d/%d.txt", i)] = strings.Repeat(fmt.Sprintf("A chart of %d ships. ", i), sentences)
+			}
+			s := tolerantSettings(t, files)
+			if stops {
+				_, err := Open(t.Context(), s, o)
+				wantError(t, err, "8 other files, which its text files are read without", "set data.include to '*.txt'")
+				s.Include = []string{"*.txt"}
+			}
+			openLogged(t, s, o)
+		}
 	}
 }

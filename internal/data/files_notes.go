@@ -20,31 +20,34 @@ func fileStem(path string) string { return strings.TrimSuffix(filepath.Base(path
 // choseText reports whether the user has asked for plain text.
 func (s Settings) choseText() bool { return s.Format == FormatText || s.Rows == columns.TextRows }
 
-// checkTextsWithoutMedia stops at text files that seem to be the captions or labels of the images or videos that w has found.
+// maxCaptionBytes bounds the mean size of text files that describe others.
+const maxCaptionBytes = 512
+
+// checkTextsWithoutMedia stops at text files that seem to be the captions or labels of the other files that w has found.
 func (s Settings) checkTextsWithoutMedia(dir string, texts []file, w *walker, log func(string, ...any)) error {
 	media, noun := w.images, "image"
 	videos := slices.DeleteFunc(slices.Clone(w.others), func(p string) bool { return !videofile.HasExtension(p) })
 	if len(videos) > len(media) {
 		media, noun = videos, "video"
 	}
-	stems := map[string]bool{}
-	for _, p := range media {
-		stems[fileStem(p)] = true
-	}
-	plain, paired := 0, 0
-	for _, f := range texts {
-		if filepath.Ext(f.path) == ".txt" {
-			plain++
-			if stems[fileStem(f.path)] {
-				paired++
-			}
+	plain := slices.DeleteFunc(slices.Clone(texts), func(f file) bool { return filepath.Ext(f.path) != ".txt" })
+	areCaptions := func(of []string) bool {
+		stems := map[string]bool{}
+		for _, p := range of {
+			stems[fileStem(p)] = true
 		}
+		paired := slices.DeleteFunc(slices.Clone(plain), func(f file) bool { return !stems[fileStem(f.path)] })
+		return 2*len(paired) > len(texts)
 	}
-	if plain == 0 || len(media) < len(texts) && 2*paired <= len(texts) {
+	remedy := "to train on them, list them in a metadata.jsonl with the columns file_name and text, and name that file"
+	switch {
+	case len(plain) > 0 && (len(media) >= len(texts) || areCaptions(media)):
+	case totalSize(plain) <= maxCaptionBytes*int64(len(plain)) && areCaptions(w.others): // a longer text was extracted from its file
+		media, noun, remedy = w.others, "other file", "convert those to images or text, and list each with its caption in a table"
+	default:
 		return nil
 	}
 	problem := fmt.Sprintf("%s has %s, which its text files are read without", dir, text.Count(len(media), noun))
-	const remedy = "to train on them, list them in a metadata.jsonl with the columns file_name and text, and name that file"
 	hasRows := slices.ContainsFunc(texts, func(f file) bool { return !matchesAny(textPatterns, filepath.Base(f.path)) })
 	if hasRows || len(media) <= toleratedRows || !s.checksFiles() || s.choseText() {
 		log("warning: %s; %s", problem, remedy)
