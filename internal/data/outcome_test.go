@@ -205,6 +205,11 @@ func TestDetectedLayoutMustReadTheColumnsThatTheTaskNeeds(t *testing.T) {
 	for name, c := range map[string]struct{ rows, problem, layout string }{
 		"input":   {numbered(`{"prompt": "Summarize", "input": "Article %d", "completion": "S%[1]d"}`, 20), `column "input"`, "prompt_completion"},
 		"summary": {numbered(`{"text": "Product %d was fine, says the article.", "summary": "No. %[1]d is fine."}`, 20), `column "summary"`, "text"},
+		"passage": {
+			numbered(`{"context": "The mill of town %d opened in May, and has since ground the whole valley's rye.", `+
+				`"messages": [{"role": "user", "content": "When did mill %[1]d open?"}, {"role": "assistant", "content": "In spring."}]}`, 20),
+			`column "context"`, "messages",
+		},
 		"label": {
 			numbered(`{"text": "It was great, %d.", "label": "pos"}`+"\n"+`{"text": "It was awful, %[1]d.", "label": "neg"}`, 10), `column "label"`, "text",
 		},
@@ -212,7 +217,7 @@ func TestDetectedLayoutMustReadTheColumnsThatTheTaskNeeds(t *testing.T) {
 		"spare context": {rows: numbered(`{"prompt": "Q%d", "context": "From part %[1]d", "completion": "A%[1]d"}`, 20)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, o := tolerantSettings(t, map[string]string{"d/a.jsonl": c.rows}), Options{Tokenizer: baseTokenizer(t, "")}
+			s, o := tolerantSettings(t, map[string]string{"d/a.jsonl": c.rows}), Options{Tokenizer: baseTokenizer(t, chatMLTemplate)}
 			s.TextKey, s.WholeRows = "text", true
 			if c.problem != "" {
 				for range 2 { // the cache must not hide the problem

@@ -65,8 +65,8 @@ func (s Settings) describeNeededColumns(table *columns.Table) string {
 	switch {
 	case s.promptsOnly():
 		g := table.Guess(columns.Names{}, true)
-		// Only a bare question is checked: tools and environments may supply what a prompt lacks.
-		found = g.OwnPrompt && g.OwnAnswer && slices.Contains(columns.TaskPrompts[1:], g.Question) && !s.Tools
+		// Tools and environments may supply what a prompt lacks, and a reward function may read it.
+		found = g.OwnPrompt && g.OwnAnswer && (s.BuiltinRewards || slices.Contains(columns.TaskPrompts[1:], g.Question)) && !s.Tools
 		names = columns.Names{Prompt: table.PromptOf(g.Question), Answers: g.Answers}
 		if g.OwnPrompt && g.OwnAnswer && !s.Tools && s.BuiltinRewards {
 			settings = table.SettingsBeside(g.Question)

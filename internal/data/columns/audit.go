@@ -53,7 +53,8 @@ func (t *Table) Audit(n Names, alsoRead ...string) (a Audit) {
 		return a
 	}
 	inputs := slices.DeleteFunc(unread, func(c *column) bool { return !c.mayBeInput(own) })
-	for _, find := range []func(Names, []*column) ([]*column, string){items.pickedOptions, items.tellingApart, items.sourceOfAnswers} {
+	type finder = func(Names, []*column) ([]*column, string)
+	for _, find := range []finder{items.pickedOptions, items.tellingApart, items.sourceOfAnswers, items.ownContext} {
 		if needed, reason := find(own, inputs); needed != nil {
 			for _, c := range needed {
 				a.Needed = append(a.Needed, items.each.withStars(c.path))
@@ -184,6 +185,25 @@ func (t *Table) sourceOfAnswers(n Names, unread []*column) ([]*column, string) {
 		restatesPrompt := t.column(n.Prompt[len(n.Prompt)-1]).repeats(c)
 		if c.kind() == sentences && isText && c.rank(inputNames) >= 0 && answer.repeats(c) && !restatesPrompt {
 			return []*column{c}, "most answers are taken from text that the prompt lacks"
+		}
+	}
+	return nil, ""
+}
+
+// minPassageBytes tells a passage from a reference to one.
+const minPassageBytes = 48
+
+// ownContext returns a passage that most rows have beside their question. An answer may depend on it without quoting it.
+func (t *Table) ownContext(n Names, unread []*column) ([]*column, string) {
+	isChat := slices.ContainsFunc(n.Prompt, func(path string) bool { return t.column(path).endsWithReply() })
+	if n.Answer() == "" && !isChat { // a reward function may read it
+		return nil, ""
+	}
+	for _, c := range unread {
+		restatesPrompt := slices.ContainsFunc(n.Prompt, func(path string) bool { return t.column(path).repeats(c) })
+		isPassage := c.kind() == sentences && c.most(func(v gjson.Result) bool { return len(v.Raw) >= minPassageBytes })
+		if c.rank(contextNames) >= 0 && c.parent == nil && isPassage && 2*len(c.filled) > len(c.values) && !restatesPrompt {
+			return []*column{c}, "it seems to hold what the answers are about"
 		}
 	}
 	return nil, ""
