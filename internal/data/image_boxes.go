@@ -26,11 +26,13 @@ type boxAudit struct {
 	// and rows that do not fit pixels.
 	inPixels  tally
 	notPixels int
+	keyed     tally // like inPixels, for answers such as {"cat": [1, 2, 3, 4]}
 
 	otherSize tally // generated replies whose pixels are of another size of the image
 
 	// With that key: what is converted on little evidence, and what is left.
 	inProse, leftInAnswer, leftInText, leftInPrompt tally
+	leftUnderKey                                    tally // lists of pairs in an answer that fit its image
 }
 
 func (a *boxAudit) merge(other boxAudit) {
@@ -41,6 +43,8 @@ func (a *boxAudit) merge(other boxAudit) {
 	a.resized.merge(other.resized)
 	a.inPixels.merge(other.inPixels)
 	a.notPixels += other.notPixels
+	a.keyed.merge(other.keyed)
+	a.leftUnderKey.merge(other.leftUnderKey)
 	a.otherSize.merge(other.otherSize)
 	a.inProse.merge(other.inProse)
 	a.leftInAnswer.merge(other.leftInAnswer)
@@ -76,6 +80,9 @@ func (a *boxAudit) addMessages(unit string, d *document, rules coordinateRules) 
 					row.inProse.noteShape(d, text, s)
 				}
 			}
+			if m.Role == chat.Assistant && coordinates == nil && areKeyedPixels(d, others) {
+				row.keyed.noteShape(d, text, others[0])
+			}
 			for _, s := range others {
 				onlyQwen = false
 				switch {
@@ -85,6 +92,8 @@ func (a *boxAudit) addMessages(unit string, d *document, rules coordinateRules) 
 					row.leftInText.noteShape(d, text, s)
 				case unit == "" && s.Notation == boxes.Possible && !s.Doubtful:
 					found = append(found, s)
+				case s.IsKeyed() && unit != "" && largestExtent(unit, d).Outside([]boxes.Shape{s}) == 0:
+					row.leftUnderKey.noteShape(d, text, s)
 				default:
 					row.leftInAnswer.noteShape(d, text, s)
 				}
@@ -129,18 +138,39 @@ func (a *boxAudit) addGenerated(t *ImageTable, cells chat.Columns, d *document) 
 	}
 }
 
+// largestExtent returns the extent that covers all images of a row.
+func largestExtent(unit string, d *document) (size boxes.Extent) {
+	for _, m := range d.images {
+		e := boxes.ExtentOf(unit, m.Width, m.Height)
+		size = boxes.Extent{max(size[0], e[0]), max(size[1], e[1])}
+	}
+	return size
+}
+
+// fitOnlyPixels reports whether shapes fit the pixels of a row's images, and would hardly do so as thousandths.
+func fitOnlyPixels(d *document, shapes []boxes.Shape) bool {
+	size := largestExtent(boxes.Pixels, d)
+	isSmall := min(size[0], size[1]) <= boxes.Range/2 // so that thousandths would often lie outside it
+	exceedRange := boxes.Extent{boxes.Range, boxes.Range}.Outside(shapes) != 0
+	return size.Outside(shapes) == 0 && !boxes.AreFractions(shapes) && (isSmall || exceedRange)
+}
+
+// areKeyedPixels reports whether an answer seems to have a box or several points in pixels, under their labels.
+func areKeyedPixels(d *document, shapes []boxes.Shape) bool {
+	if !boxes.AreKeyed(shapes) || slices.ContainsFunc(d.images, isVideo) {
+		return false
+	}
+	b, _ := shapes[0].Box()
+	return (b.Area() > 0 || shapes[0].IsPoint() && len(shapes) > 1) && fitOnlyPixels(d, shapes)
+}
+
 // checkPixels counts the evidence that coordinates which a model takes as thousandths are pixels.
 func (a *boxAudit) checkPixels(d *document, found []boxes.Shape) {
-	var size boxes.Extent
-	for _, m := range d.images {
-		size = boxes.Extent{max(size[0], float64(m.Width)), max(size[1], float64(m.Height))}
-	}
-	isSmall := min(size[0], size[1]) <= boxes.Range/2 // so that thousandths would often lie outside it
 	switch {
-	case size.Outside(found) != 0:
+	case largestExtent(boxes.Pixels, d).Outside(found) != 0:
 		a.notPixels++
 	case !slices.ContainsFunc(found, func(s boxes.Shape) bool { return s.Notation >= boxes.Named || !s.IsPoint() }):
-	case !boxes.AreFractions(found) && (isSmall || boxes.Extent{boxes.Range, boxes.Range}.Outside(found) != 0):
+	case fitOnlyPixels(d, found):
 		a.inPixels.add(d.Row)
 	}
 }
@@ -230,6 +260,9 @@ func (r columnReport) reportCoordinates(a boxAudit, total int) {
 		r.reportConversion(a, total)
 	}
 	const minRows, pixelsPerOther = 10, 20
+	if unit == "" && 10*a.keyed.rows >= 9*total && r.images != nil && !r.images.pixelBoxes { // a few may be a chart's values
+		a.inPixels = a.keyed
+	}
 	if n := a.inPixels.rows; n >= minRows && 10*n >= total && n >= pixelsPerOther*a.notPixels {
 		a.inPixels.report(r.gate(AllowWrongUnit), "warning: this model counts from 0 to 1000, but boxes or points fit the image's pixels", of,
 			"name their unit"+text.Remedies("for pixels, "+set+boxes.Pixels, "for 0 to 1000, "+set+boxes.Thousandths))

@@ -258,6 +258,12 @@ func (r columnReport) reportConversion(a boxAudit, total int) {
 		log("warning: data.images.coordinates has no effect, because none of %s has an image with a box or point; write them as in [x1, y1, x2, y2] or (x, y)", of)
 	}
 	a.inProse.report(r.log, "data: bare numbers in sentences are converted as coordinates", of, "if they are transcribed text, put that in double quotes")
+	log := r.log
+	if 2*a.leftUnderKey.rows > total && r.settings.checksOutcome() {
+		log = r.gate(AllowWrongUnit)
+	}
+	a.leftUnderKey.report(log, "warning: numbers in an answer that fit its image are not converted", of,
+		`if they are on the image, write them under a key such as "keypoints" or "polygon", or as `+qwenNotation)
 	a.leftInAnswer.report(r.log, "warning: numbers in an answer that could be coordinates are not converted", of,
 		"if they are on the image, write them as "+qwenNotation)
 	a.leftInText.report(r.log, "warning: numbers inside transcribed, quoted or typed text are not converted", of,

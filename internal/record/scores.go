@@ -86,12 +86,14 @@ type ListScore struct {
 }
 
 // PointScore covers the examples that expect a box. A reply is a hit if its only point is inside that box.
+// With a Radius, the answers are points instead, and Accuracy gives partial credit for replies with several.
 type PointScore struct {
 	Examples  int     `json:"examples"`
 	Predicted int     `json:"predicted"` // replies with one point
 	Hits      int     `json:"hits"`
 	Accuracy  float64 `json:"accuracy"`
 	Baseline  float64 `json:"baseline"` // of the best constant point
+	Radius    float64 `json:"radius,omitempty"`
 }
 
 // SpanScore compares time spans in videos by their intersection over union.

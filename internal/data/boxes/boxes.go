@@ -55,13 +55,35 @@ func IoU(a, b Box) float64 {
 
 // Parse returns the labelled boxes and points of an answer without reasoning. Bare numbers count only if the
 // answer has no clearer coordinates. JSON that is cut off has none.
-func Parse(text string) (boxes []Box, points []Point) {
-	shapes := Find(text)
+func Parse(text string) ([]Box, []Point) { return Classes(nil).Parse(text) }
+
+// Parse is the function Parse for an answer whose prose may name the classes.
+func (c Classes) Parse(text string) (boxes []Box, points []Point) {
+	shapes, labels := labelledShapes(text)
+	if len(c) > 0 && shapes != nil {
+		c.relabel(text, shapes, labels)
+	}
+	for i, s := range shapes {
+		if s.IsPoint() {
+			points = append(points, Point{labels[i], s.numbers[0].value, s.numbers[1].value})
+		} else if b, isBox := s.Box(); isBox {
+			b.Label = labels[i]
+			boxes = append(boxes, b)
+		}
+	}
+	return boxes, points
+}
+
+// labelledShapes returns the shapes that Parse reads, and the label that each has in JSON or in tags, or as its name.
+func labelledShapes(text string) (shapes []Shape, labels []string) {
+	shapes = Find(text)
 	least := Possible
 	if slices.ContainsFunc(shapes, func(s Shape) bool { return s.Notation >= Named }) {
 		least = Named
 	} else if slices.ContainsFunc(shapes, Shape.IsCoordinate) {
 		least = Prose
+	} else if AreKeyed(shapes) && !shapes[0].IsPoint() {
+		least = Unknown
 	}
 	shapes = slices.DeleteFunc(shapes, func(s Shape) bool { return s.Notation < least })
 	if len(shapes) == 0 {
@@ -77,14 +99,12 @@ func Parse(text string) (boxes []Box, points []Point) {
 		return nil, nil
 	}
 	for i, s := range shapes {
-		if s.IsPoint() {
-			points = append(points, Point{labels[i], s.numbers[0].value, s.numbers[1].value})
-		} else if b, isBox := s.Box(); isBox {
-			b.Label = cmp.Or(labels[i], nameBeforeBox(text[:starts[i]]))
-			boxes = append(boxes, b)
+		labels[i] = cmp.Or(labels[i], s.key)
+		if labels[i] == "" && !s.IsPoint() {
+			labels[i] = nameBeforeBox(text[:starts[i]])
 		}
 	}
-	return boxes, points
+	return shapes, labels
 }
 
 // lastCorners has the name of a box's last corner, by that of its first.

@@ -34,7 +34,8 @@ func TestParse(t *testing.T) {
 		"<xmin>1</xmin><ymin>2</ymin><xmax>3</xmax><ymax>4</ymax>":     "[{ 1 2 3 4 true}]",
 		`<points x1="1" y1="2" x2="3" y2="4">cats</points>`:            "[]",
 		"swipe(x1=1, y1=2, x2=3, y2=4)":                                "[]",
-		`{"years": [1, 2, 3, 4]}`:                                      "[]",
+		`{"cat": [1, 2, 3, 4], "dog": [[5, 6, 7, 8]]}`:                 "[{cat 1 2 3 4 true} {dog 5 6 7 8 true}]",
+		`{"years": [1, 2, 3, 4], "range": [1, 2]}`:                     "[]",
 		`[{"bbox_2d": [1, 2, 3, 4]}, {"bb`:                             "[]",
 	} {
 		if got, _ := Parse(text); fmt.Sprint(got) != want {

@@ -76,7 +76,13 @@ func (c Convention) Resolve(shapes []Shape) (changed bool, ambiguous int) {
 		}
 		return changed, -1
 	case best.Notation == Unknown && c.bareBoxes+c.barePairs == 0 && 2*c.unknown > c.answers:
-		return false, first
+		if !AreKeyed(shapes) {
+			return false, first
+		}
+		for i := range shapes {
+			shapes[i].Notation = Prose
+		}
+		return true, -1
 	case best.Notation != Possible, c.bareBoxes >= prevails*max(c.barePairs, 1) && best.IsPoint():
 		return false, -1
 	case c.bareBoxes > 0, c.possible == c.barePairs && prevails*c.possible < c.answers:

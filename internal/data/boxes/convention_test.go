@@ -21,3 +21,19 @@ func TestBlockLayout(t *testing.T) {
 		}
 	}
 }
+
+func TestKeyedShapesAreCoordinatesIfMostAnswersHaveThem(t *testing.T) {
+	for text, want := range map[string]bool{
+		`{"cat": [1, 2, 3, 4], "dog": [[5, 6, 7, 8]]}`: true,
+		`{"nose": [1, 2], "left_eye": [3, 4]}`:         true,
+		`{"cat": [1, 2, 3, 4], "years": [5, 6]}`:       false,
+		`{"rgb": [1, 2, 3]}`:                           false,
+	} {
+		var c Convention
+		shapes := Find(text)
+		c.Add(shapes)
+		if changed, ambiguous := c.Resolve(shapes); changed != want || ambiguous < 0 != want || shapes[0].IsCoordinate() != want {
+			t.Errorf("%s: got %t, %d and %v", text, changed, ambiguous, shapes)
+		}
+	}
+}

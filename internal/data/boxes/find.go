@@ -101,6 +101,7 @@ type scope struct {
 	inValue     bool // the text is a string or a parameter, so tags are text too
 	inReasoning bool
 	inAction    bool // a name such as action says that its calls are no text
+	inKeypoints bool // lists under any key are points
 	allowsBare  bool // unnamed numbers may be coordinates
 	isAnswer    bool // it has a whole answer
 	isRecord    bool // its keys may be axes
@@ -213,6 +214,7 @@ func (s *scanner) child(o owner, start int) scope {
 		inValue:     parent.inValue,
 		inReasoning: parent.inReasoning,
 		inAction:    parent.inAction || o.link == byKey && o.role == answerName && o.text != "code",
+		inKeypoints: parent.inKeypoints || o.link == byKey && o.role == keypointsName,
 		allowsBare:  parent.allowsBare,
 	}
 }

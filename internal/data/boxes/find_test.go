@@ -86,6 +86,8 @@ func TestSeveralShapesAreConverted(t *testing.T) {
 		`{"actions": ["click(X, Y)", "click(X, Y)"], "texts": ["a", "click(3, 4)"]}`,
 		`{"bbox_2d": [X, Y, X, Y], "action": "click(X, Y)"}`, "<box>(X,Y),(X,Y)</box>\nAction: click(X, Y)",
 		"<box>(X,Y),(X,Y)</box> pyautogui.click(X, Y)", `Both: {"bbox_2d": [X, Y, X, Y]} and {"point_2d": [X, Y]}`,
+		`{"keypoints": [X, Y, 2, 0, 0, 0, X, Y, 1, X, Y, 2]}`, `{"keypoints": [[X, Y, 0.9], [X, Y, 0.4]]}`, `{"landmarks": [X, Y, X, Y]}`,
+		`{"bbox_2d": [X, Y, X, Y], "keypoints": {"nose": [X, Y], "left_eye": [X, Y, 2]}}`,
 		"Thought: It is at (X,Y).\nAction: click(X, Y)", `{"thought": "It is at (X,Y).", "point": [X, Y]}`,
 	} {
 		text := strings.NewReplacer("X", "966", "Y", "776").Replace(notation)

@@ -42,12 +42,42 @@ func (s *scanner) addRun(r run) {
 	}
 	shape := Shape{Notation: Unknown, numbers: r.numbers, corner: o.text}
 	if isWhole && !r.isForeign {
+		if top.inKeypoints && o.link == byKey && s.addKeypoints(r, o) {
+			return
+		}
 		shape.Notation = s.judge(r, o)
+		if shape.Notation == Unknown && o.link == byKey && o.role == unknownName && len(r.numbers)%2 == 0 {
+			shape.key = o.text
+		}
 	}
 	shape.Doubtful = shape.Notation < Named && shape.IsPoint() && amountOrDate.MatchString(s.text[r.start:r.end])
 	if shape.Notation > Unknown || isBracketed || s.isNotable(r, o) && !(top.inText && shape.Doubtful) {
 		s.add(shape, o)
 	}
+}
+
+// addKeypoints adds the points of a run of pairs, or of COCO's triples of x, y and a visibility or confidence.
+// It reports whether the run is either.
+func (s *scanner) addKeypoints(r run, o owner) bool {
+	const maxVisibility = 2
+	areTriples := len(r.numbers)%3 == 0
+	for i := 2; i < len(r.numbers); i += 3 {
+		areTriples = areTriples && r.numbers[i].value <= maxVisibility
+	}
+	if areTriples && len(r.numbers)%2 == 0 { // fractions of the image's sides are all below that limit
+		areTriples = !AreFractions([]Shape{{numbers: r.numbers}})
+	}
+	size := 2
+	if areTriples {
+		size = 3
+	}
+	if len(r.numbers)%size != 0 || o.role != unknownName && o.role != keypointsName {
+		return false
+	}
+	for point := range slices.Chunk(r.numbers, size) {
+		s.add(Shape{Notation: Named, numbers: point[:2:2]}, o)
+	}
+	return true
 }
 
 // leadingCoordinates returns how many of a call's first n numbers are coordinates, if other arguments follow

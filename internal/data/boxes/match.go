@@ -68,6 +68,17 @@ func (x *Index) match(want []Box, weigh func(iou float64) float64) (total float6
 	return total
 }
 
+// MatchPoints returns the most pairs of an expected and a predicted point that are at most radius apart. Labels count as in Hits.
+func MatchPoints(want, got []Point, radius float64) int {
+	return int(bestAssignment(min(len(want), maxMatched), min(len(got), maxMatched), func(i, j int) float64 {
+		w, g := want[i], got[j]
+		if (w.Label == "" || w.Label == g.Label) && math.Hypot(w.X-g.X, w.Y-g.Y) <= radius {
+			return 1
+		}
+		return 0
+	}))
+}
+
 // unionFind has the parent of each element. The root of a set is its lowest element.
 type unionFind []int
 

@@ -21,6 +21,7 @@ const (
 	endpointName        // to, region: a coordinate only as a key
 	coordinateName      // bbox, position
 	polygonName         // polygon, points: any number of points
+	keypointsName       // landmarks: points, which may have names or visibilities
 	actionName          // click, swipe: further arguments may follow its points
 	qwenName            // bbox_2d
 )
@@ -42,6 +43,7 @@ var rolePatterns = []struct {
 	{answerName, lazyregexp.New(`^(?:(?:final_)?answer|boxed|actions?|output|result|solution|response|` +
 		`arguments|code|command|function|tool_(?:call|response))$`)},
 	{actionName, lazyregexp.New(`click|drag|swipe|(?:^|_)(?:tap|touch|(?:long)?press|hover|move(?:to)?)(?:$|[_\d])`)},
+	{keypointsName, lazyregexp.New(`(?:^|_)(?:key_?points|kpts|landmarks|joints)(?:_2d)?$`)},
 	{polygonName, lazyregexp.New(`(?:^|_)(?:poly(?:gons?|line)?|points|quad|segmentation|vertices|corners|contours?)(?:$|[_\d])`)},
 	{coordinateName, lazyregexp.New(`box|coord|^det$|(?:^|_)(?:point|positions?|locations?|cent(?:er|re))(?:$|[_\d])`)},
 	{endpointName, lazyregexp.New(`^(?:from|to|start|end|target|element|region|rect|rectangle|bounds|roi|pos|loc|xy|xyxy|(?:top|bottom)_(?:left|right))$`)},

@@ -29,6 +29,7 @@ type Shape struct {
 
 	numbers     []number // x, y, x, y and so on
 	corner      string   // the end of its axes' names or its own name, such as min, 1 or top_left
+	key         string   // of a list of whole pairs, if it has no known role, as in {"cat": [1, 2, 3, 4]}
 	hasSize     bool     // the second pair is named width and height
 	isLabelled  bool     // as in point: (1, 2)
 	isLoose     bool     // a call or a record in running text, as in "so f(x=1, y=2)"
@@ -47,6 +48,16 @@ func (s Shape) Start() int { return s.numbers[0].start }
 
 // IsCoordinate reports whether s is clear enough to be converted.
 func (s Shape) IsCoordinate() bool { return s.Notation >= Prose }
+
+// IsKeyed reports whether s is a list of pairs under a key that may be a label.
+func (s Shape) IsKeyed() bool { return s.key != "" && s.Notation != InText }
+
+// AreKeyed reports whether an answer has only boxes or only points, each under a key that may be its label.
+func AreKeyed(shapes []Shape) bool {
+	return len(shapes) > 0 && !slices.ContainsFunc(shapes, func(s Shape) bool {
+		return !s.IsKeyed() || len(s.numbers) > 4 || len(s.numbers) != len(shapes[0].numbers)
+	})
+}
 
 // Equal reports whether both have the same numbers, wherever they are.
 func (s Shape) Equal(other Shape) bool {

@@ -12,7 +12,26 @@ func (a Answer) shapes() ([]boxes.Box, []boxes.Point) {
 	if a.verbatim || len(a.text) > maxBytes {
 		return nil, nil
 	}
-	return boxes.Parse(a.text)
+	return a.classes.Parse(a.text)
+}
+
+// ProseClasses returns the classes that expected answers name in the prose beside their boxes or points.
+func ProseClasses(want []Answer) boxes.Classes {
+	var texts []string
+	for _, w := range want {
+		if !w.verbatim && len(w.text) <= maxBytes && w.Kind() == Text {
+			texts = append(texts, w.text)
+		}
+	}
+	return boxes.FindClasses(texts)
+}
+
+// WithClasses makes a reply's boxes and points right only beside the classes that a names, unless the question gives those away.
+func (a Answer) WithClasses(classes boxes.Classes, question string) Answer {
+	if len(classes) > 0 && a.Kind() == Text && classes.In(a.text) != classes.In(question) {
+		a.classes = classes
+	}
+	return a
 }
 
 // Boxes returns the bounding boxes of an answer.
@@ -47,6 +66,7 @@ func CountBoxAnswers(want []Answer, hasImages bool) (n int) {
 // Overlap returns the matched boxes' sum of IoUs over the number of expected or of predicted boxes, whichever
 // is larger, so that guessing many does not pay. If no box is expected, an equal point counts as 1, and any other reply must match.
 func Overlap(want, got Answer) float64 {
+	got.classes = want.classes
 	expected, predicted := want.Boxes(), got.Boxes()
 	if expected == nil && Match(want, got) {
 		return 1
@@ -63,13 +83,14 @@ func CompareBoxes(want, got []Answer) (_ *record.BoxScore, influence []float64) 
 	var total overlap
 	s := &record.BoxScore{}
 	counts := make([]overlap, len(want))
-	expected := make([][]boxes.Box, len(want))
+	expected, predicted := make([][]boxes.Box, len(want)), make([][]boxes.Box, len(want))
 	for i, w := range want {
-		predicted := got[i].Boxes()
-		expected[i] = w.Boxes()
-		index := boxes.NewIndex(predicted)
+		reply := got[i]
+		reply.classes = w.classes
+		expected[i], predicted[i] = w.Boxes(), reply.Boxes()
+		index := boxes.NewIndex(predicted[i])
 		hits, sum := index.Hits(expected[i]), index.Overlap(expected[i])
-		counts[i] = overlap{len(expected[i]), len(predicted), hits}
+		counts[i] = overlap{len(expected[i]), len(predicted[i]), hits}
 		if w.expectsBoxes() {
 			s.Examples++
 		}
@@ -85,7 +106,7 @@ func CompareBoxes(want, got []Answer) (_ *record.BoxScore, influence []float64) 
 	// The constant replies are some of the expected answers and of the model's own.
 	for k, n := 0, min(len(want), maxConstantReplies); k < n; k++ {
 		row := k * len(want) / n
-		for _, reply := range [][]boxes.Box{expected[row], got[row].Boxes()} {
+		for _, reply := range [][]boxes.Box{expected[row], predicted[row]} {
 			var constant overlap
 			index := boxes.NewIndex(reply)
 			for _, e := range expected {

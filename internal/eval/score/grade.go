@@ -111,6 +111,9 @@ func (g Grader) gradeText(references []string, got string) record.Grade {
 func (g Grader) placeScore(want, got Answer) float64 {
 	switch g.Metric {
 	case PointAccuracy:
+		if want.radius > 0 {
+			return nearPoints(want, got)
+		}
 		return Hit(want, got)
 	case SpanIoU:
 		return SpanOverlap(want, got)

@@ -93,3 +93,78 @@ func ComparePoints(want, got []Answer) (_ *record.PointScore, influence []float6
 	}
 	return s, influence
 }
+
+// PointRadius returns the distance within which a point matches an expected one: a twentieth of the largest coordinate,
+// whatever its unit. It returns 0 unless most answers have points that are clearly coordinates.
+func PointRadius(want []Answer) (radius float64) {
+	const radiiPerSide = 20
+	n := 0
+	for _, w := range want {
+		points := w.Points()
+		if points == nil || !slices.ContainsFunc(boxes.Find(w.text), boxes.Shape.IsCoordinate) {
+			continue
+		}
+		n++
+		for _, p := range points {
+			radius = max(radius, p.X/radiiPerSide, p.Y/radiiPerSide)
+		}
+	}
+	if 2*n <= len(want) {
+		return 0
+	}
+	return radius
+}
+
+// WithRadius sets the result of PointRadius.
+func (a Answer) WithRadius(radius float64) Answer {
+	a.radius = radius
+	return a
+}
+
+// pointsFor returns the points of a reply, labelled as those of want.
+func (a Answer) pointsFor(want Answer) []boxes.Point {
+	a.classes = want.classes
+	return a.Points()
+}
+
+// nearPoints returns the points that match one to one, over the number of expected or of predicted ones, whichever is larger.
+// If no point is expected, the reply must match.
+func nearPoints(want, got Answer) float64 {
+	expected := want.Points()
+	if expected == nil && Match(want, got) {
+		return 1
+	}
+	return nearShare(expected, got.pointsFor(want), want.radius)
+}
+
+func nearShare(want, got []boxes.Point, radius float64) float64 {
+	return ratio(boxes.MatchPoints(want, got, radius), max(len(want), len(got), 1))
+}
+
+// CompareNearPoints is ComparePoints for answers that are points, with partial credit for those that have several.
+func CompareNearPoints(want, got []Answer) (_ *record.PointScore, influence []float64) {
+	s, n := &record.PointScore{Examples: len(want), Radius: want[0].radius}, float64(len(want))
+	expected, shares := make([][]boxes.Point, len(want)), make([]float64, len(want))
+	for i, w := range want {
+		expected[i], shares[i] = w.Points(), nearPoints(w, got[i])
+		s.Accuracy += shares[i]
+		s.Hits += int(shares[i])
+		s.Predicted += min(len(got[i].Points()), 1)
+	}
+	s.Accuracy /= n
+	// The constant replies are some of the expected answers and of the model's own.
+	for k, count := 0, min(len(want), maxConstantReplies); k < count; k++ {
+		row := k * len(want) / count
+		for _, reply := range [][]boxes.Point{expected[row], got[row].pointsFor(want[row])} {
+			sum := 0.0
+			for _, e := range expected {
+				sum += nearShare(e, reply, s.Radius)
+			}
+			s.Baseline = max(s.Baseline, sum/n)
+		}
+	}
+	for _, share := range shares {
+		influence = append(influence, (share-s.Accuracy)/max(n-1, 1))
+	}
+	return s, influence
+}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/data/boxes"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
@@ -43,6 +44,9 @@ type Answer struct {
 	options     []string // the text of the option with this letter
 	letter      string
 	noCall      bool // any reply in prose
+
+	classes boxes.Classes // that label the boxes and points of an expected answer and of its replies
+	radius  float64       // within which a reply's point matches an expected one
 }
 
 // Parse reads an answer. The caller removes any reasoning first, since a call in it is only a draft.

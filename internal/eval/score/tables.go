@@ -77,7 +77,12 @@ func TaskTables(t *record.Task) (tables []Table) {
 		tables = append(tables, beforeAndAfter(title, "metric", before.Boxes, s, boxRows))
 	}
 	if s := after.Points; s != nil {
-		title := fmt.Sprintf("Points inside the expected box, in %s; the best constant point gets %s", text.Count(s.Examples, "example"), Format(PointAccuracy, s.Baseline))
+		place := "inside the expected box"
+		if s.Radius > 0 {
+			place = fmt.Sprintf("within %.3g of the expected ones", s.Radius)
+		}
+		title := fmt.Sprintf("Points %s, in %s; the best constant point gets %s", place,
+			text.Count(s.Examples, "example"), Format(PointAccuracy, s.Baseline))
 		tables = append(tables, beforeAndAfter(title, "metric", before.Points, s, pointRows))
 	}
 	if s := after.Spans; s != nil {

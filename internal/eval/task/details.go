@@ -9,6 +9,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/unicode15"
+	"github.com/gofsdp/gofsdp/internal/data/boxes"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
@@ -46,16 +47,19 @@ func (t *Task) chooseScores() {
 		t.graded = score.RSquared
 		return
 	}
-	boxes := score.CountBoxAnswers(want, hasImages)
-	t.hasBoxes = boxes > 0
-	t.hasLabels = boxes == 0 && score.AreLabels(want, t.known)
+	if hasImages {
+		t.requireClasses(score.ProseClasses(want))
+	}
+	withBoxes := score.CountBoxAnswers(want, hasImages)
+	t.hasBoxes = withBoxes > 0
+	t.hasLabels = withBoxes == 0 && score.AreLabels(want, t.known)
 	if t.hasBoxes {
 		t.settings += " boxes and points by place" // a saved outcome lacks their scores, or read other numbers as such
 	}
 	if unit := score.ListUnit(want); unit != "" {
 		t.settings += " by " + unit // a saved outcome compared the items in any order
 	}
-	if 2*boxes > len(want) {
+	if 2*withBoxes > len(want) {
 		t.graded = score.BoxF1
 	}
 	if t.format.extracts() || t.hasLabels || t.graded != "" {
@@ -93,6 +97,7 @@ func (t *Task) chooseScores() {
 			t.graded = score.ItemF1
 			t.markOrderedLists(want)
 		}
+	case 2*sentences > len(t.examples) && hasImages && t.choosePoints(want):
 	case 2*sentences > len(t.examples):
 		t.graded = score.ChrF
 		t.hasSentences = true
@@ -111,6 +116,37 @@ func (t *Task) markOrderedLists(want []score.Answer) {
 	for i := range t.examples {
 		t.examples[i].want = want[i].InOrder()
 	}
+}
+
+// requireClasses applies score.Answer.WithClasses to all examples.
+func (t *Task) requireClasses(classes boxes.Classes) {
+	if len(classes) == 0 {
+		return
+	}
+	t.settings += " classes in prose" // a saved outcome ignored them
+	for i := range t.examples {
+		x := &t.examples[i]
+		x.want = x.want.WithClasses(classes, x.UserText)
+	}
+}
+
+// choosePoints reports whether most answers have points, which chrF would grade by the words around them.
+// It selects their score. Tags in an unknown notation keep the accuracy.
+func (t *Task) choosePoints(want []score.Answer) bool {
+	radius := score.PointRadius(want)
+	tagged := count(t.examples, func(_ int, x example) bool { return strings.Contains(x.Answer, "<point") })
+	if radius == 0 && 2*tagged <= len(want) {
+		return false
+	}
+	if radius > 0 {
+		t.graded = score.PointAccuracy
+	}
+	t.settings += " points by distance" // a saved outcome has their chrF
+	for i := range t.examples {
+		x := &t.examples[i]
+		x.want, x.freeText = x.want.WithRadius(radius), false
+	}
+	return true
 }
 
 var flatList = lazyregexp.New(`\[[^\[\]]+\]`)
@@ -164,6 +200,9 @@ func (t *Task) summarize(o *Outcome, want, got []score.Answer) {
 	if t.hasBoxes {
 		o.details.Boxes, influence[score.BoxF1] = score.CompareBoxes(want, got)
 		o.details.Points, influence[score.PointAccuracy] = score.ComparePoints(want, got)
+	}
+	if t.graded == score.PointAccuracy {
+		o.details.Points, influence[score.PointAccuracy] = score.CompareNearPoints(want, got)
 	}
 	if t.graded == score.SpanIoU {
 		o.details.Spans, influence[score.SpanIoU] = score.CompareSpans(want, got)

@@ -28,7 +28,7 @@ func (t *Task) promptGroups() (group []int, groups int) {
 
 // rarelyMatches reports whether good replies seldom equal their answers.
 func (t *Task) rarelyMatches() bool {
-	return t.hasSentences || t.graded == score.BoxF1 || t.graded == score.SpanIoU || t.graded == score.RSquared
+	return t.hasSentences || slices.Contains([]string{score.BoxF1, score.PointAccuracy, score.SpanIoU, score.RSquared}, t.graded)
 }
 
 // mainMetric returns t.graded, unless most replies to expected boxes are points, and fewer are boxes,

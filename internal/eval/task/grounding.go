@@ -23,15 +23,14 @@ func hasVideo(q *data.Question) bool {
 	return slices.ContainsFunc(q.Images, func(m data.Image) bool { return m.Video != nil })
 }
 
-// areSpans is score.AreSpans for a sample of the answers about videos.
-func (s *Scorer) areSpans() bool {
-	var want []score.Answer
+// sampleAnswers returns the answers to those of a sample of the questions that are selected.
+func (s *Scorer) sampleAnswers(selects func(*data.Question) bool) (want []score.Answer) {
 	for k, rows := 0, min(len(s.answered), maxCheckedRows); k < rows; k++ {
-		if x := s.example(s.answered[k*len(s.answered)/rows]); hasVideo(&x.Question) {
-			want = append(want, x.want)
+		if p := s.answered[k*len(s.answered)/rows]; selects(&p.Question) {
+			want = append(want, s.example(p).want)
 		}
 	}
-	return score.AreSpans(want)
+	return want
 }
 
 // HasSpans reports whether the answers about videos are time spans.

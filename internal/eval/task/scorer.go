@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/boxes"
 	"github.com/gofsdp/gofsdp/internal/data/promptfile"
 	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/decode"
@@ -22,6 +23,7 @@ type Scorer struct {
 	reading  replyFormat    // of the rows' answers
 	survey   answerSurvey
 	hasSpans bool
+	classes  boxes.Classes // in the prose beside the answers' boxes
 }
 
 // NewScorer reads the answers of both splits. It sets each prompt's Expected. A column "choices" has no
@@ -56,7 +58,8 @@ func NewScorer(prompts *data.Prompts, tok *tokenizer.Tokenizer, o Options) (*Sco
 	}
 	s.task.format = s.reading
 	s.task.format.firstLine = !s.reading.extracts() && !s.survey.multiline
-	s.hasSpans = s.areSpans()
+	s.hasSpans = score.AreSpans(s.sampleAnswers(hasVideo))
+	s.classes = score.ProseClasses(s.sampleAnswers(func(q *data.Question) bool { return q.Images != nil }))
 	return s, nil
 }
 
@@ -66,6 +69,7 @@ func (s *Scorer) example(p *data.Prompt) example {
 	x := example{Question: p.Question}
 	_ = s.task.readAnswer(&x, s.reading) // NewScorer has reported any error
 	s.task.acceptEquivalents(&x, s.reading, &s.survey)
+	x.want = x.want.WithClasses(s.classes, x.UserText)
 	return x
 }
 

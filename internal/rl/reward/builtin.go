@@ -64,7 +64,7 @@ func Satisfied(specs []string) map[string]float64 {
 }
 
 // These count the corrections of the rewards "iou", "point" and "json".
-const iouVersion, pointVersion, jsonVersion = 4, 2, 1
+const iouVersion, pointVersion, jsonVersion = 5, 2, 1
 
 // ScorerVersion rises with each correction of a built-in reward in specs. It is 0 if none has had one.
 func ScorerVersion(specs []string) (version int) {
