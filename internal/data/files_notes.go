@@ -9,7 +9,6 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
-	"github.com/gofsdp/gofsdp/internal/data/videofile"
 )
 
 // This file finds the directories whose text files are not the data, but its captions or its notes.
@@ -26,8 +25,7 @@ const maxCaptionBytes = 512
 // checkTextsWithoutMedia stops at text files that seem to be the captions or labels of the other files that w has found.
 func (s Settings) checkTextsWithoutMedia(dir string, texts []file, w *walker, log func(string, ...any)) error {
 	media, noun := w.images, "image"
-	videos := slices.DeleteFunc(slices.Clone(w.others), func(p string) bool { return !videofile.HasExtension(p) })
-	if len(videos) > len(media) {
+	if videos := w.videos(); len(videos) > len(media) {
 		media, noun = videos, "video"
 	}
 	plain := slices.DeleteFunc(slices.Clone(texts), func(f file) bool { return filepath.Ext(f.path) != ".txt" })

@@ -16,6 +16,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/dataset"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
+	"github.com/gofsdp/gofsdp/internal/data/videofile"
 )
 
 const (
@@ -26,51 +27,83 @@ const (
 // formerExtensions are those by which stored runs have selected the files of a folder per class.
 var formerExtensions = strings.Fields(".png .jpg .jpeg .webp .gif .bmp .tif .tiff")
 
-// listClassFolder reads a directory that has images and no data files as a folder per class. It writes rows
-// with the columns "image" and "label" to the cache, and returns that file, or nil for any other directory.
+// listClassFolder reads a directory that has images or videos and no data files as a folder per class. It writes rows
+// with the columns "image" or "video", and "label", to the cache, and returns that file, or nil for any other directory.
+// Outside training, a directory without folders gives rows without labels.
 func (s Settings) listClassFolder(dir string, w *walker, use dataset.Use, log func(string, ...any)) ([]file, error) {
 	if len(s.Include) > 0 {
 		return nil, nil
 	}
 	texts := slices.DeleteFunc(slices.Clone(w.files), func(f file) bool { return isBookkeeping(f.path) })
 	keepsText := s.choseText() || s.MinKept == 0 // a stored run may have trained on notes
-	if len(texts) > 0 && (keepsText || !areNotesBeside(texts, w.images)) {
+	unnamed, others := sortOtherFiles(dir, w.others)
+	media, noun := slices.Concat(w.images, unnamed), "image"
+	if videos := w.videos(); len(videos) > len(media) {
+		others = append(slices.DeleteFunc(others, videofile.HasExtension), media...)
+		media, noun = videos, "video"
+	}
+	if len(texts) > 0 && (keepsText || !areNotesBeside(texts, media)) {
 		return nil, cmp.Or(s.checkTextsWithoutMedia(dir, texts, w, log), s.checkOnlyNotes(dir, w))
 	}
-	unnamed, others := sortOtherFiles(dir, w.others)
-	chosen := imagesOfSplit(dir, slices.Concat(w.images, unnamed), use)
+	chosen := imagesOfSplit(dir, media, use)
+	isNested := func(p string) bool { return filepath.Dir(p) != filepath.Clean(dir) }
+	if use != dataset.Training && len(texts) == 0 && len(media) > 0 && !slices.ContainsFunc(media, isNested) {
+		return s.listUnlabelled(dir, noun, media, log)
+	}
 	var content []byte
 	classes := map[string]bool{}
 	for _, name := range chosen.names {
 		class := path.Base(path.Dir(name))
 		classes[class] = true
-		content = fmt.Appendf(content, `{"image":%s,"label":%s}`+"\n", rows.AppendString(nil, name), rows.AppendString(nil, class))
+		content = fmt.Appendf(content, `{%q:%s,"label":%s}`+"\n", noun, rows.AppendString(nil, name), rows.AppendString(nil, class))
 	}
 	if len(classes) == 0 || len(classes) < 2 && (use == dataset.Training || len(texts) > 0) {
 		return nil, cmp.Or(s.checkTextsWithoutMedia(dir, texts, w, log), s.checkOnlyNotes(dir, w))
 	}
-	if n := len(w.images) + len(unnamed) - len(chosen.names); n > 0 {
-		log("data: leaving out %s of %s, in other splits or in no class folder", text.Count(n, "image"), dir)
+	if n := len(media) - len(chosen.names); n > 0 {
+		log("data: leaving out %s of %s, in other splits or in no class folder", text.Count(n, noun), dir)
 	}
-	log("data: reading %s of %s, with the names of %s as the column \"label\"", text.Count(len(chosen.names), "image"), dir, text.Count(len(classes), "folder"))
+	log("data: reading %s of %s, with the names of %s as the column \"label\"", text.Count(len(chosen.names), noun), dir, text.Count(len(classes), "folder"))
 	for _, f := range texts {
 		others = append(others, f.path)
 	}
 	if len(others) > 0 {
-		log("data: leaving out %s of %s without an image, such as %s", text.Count(len(others), "file"), dir, others[0])
+		log("data: leaving out %s of %s other than its %ss, such as %s", text.Count(len(others), "file"), dir, noun, others[0])
 	}
-	c, err := newCache(s.CacheDir, nil)
-	if err != nil {
-		return nil, err
-	}
-	list := file{name: dir, size: int64(len(content)), imageDir: dir, correction: chosen.correction}
-	list.path = filepath.Join(c.dir, fmt.Sprintf("classes-%.8x.jsonl", sha256.Sum256(append([]byte(realPath(dir)), content...))))
+	list, err := s.writeListing(dir, content)
+	list.correction = chosen.correction
 	wasLeftOut := func(name string) bool { return !slices.Contains(formerExtensions, strings.ToLower(path.Ext(name))) }
 	if slices.ContainsFunc(chosen.names, wasLeftOut) {
 		list.correction = contentCorrection
 	}
-	return []file{list}, cmp.Or(atomicfile.EnsureContent(list.path, content, 0o644), s.checkKeptImages(dir, chosen),
-		s.checkClassNames(dir, chosen.names))
+	return []file{list}, cmp.Or(err, s.checkKeptImages(dir, chosen), s.checkClassNames(dir, chosen.names))
+}
+
+// listUnlabelled returns rows that have only the paths of media, in the column noun.
+func (s Settings) listUnlabelled(dir, noun string, media []string, log func(string, ...any)) ([]file, error) {
+	var content []byte
+	for _, p := range media {
+		content = fmt.Appendf(content, "{%q:%s}\n", noun, rows.AppendString(nil, relative(dir, p)))
+	}
+	log("data: reading %s of %s as the column %q", text.Count(len(media), noun), dir, noun)
+	list, err := s.writeListing(dir, content)
+	return []file{list}, err
+}
+
+// writeListing stores the rows that list the media of dir in the cache.
+func (s Settings) writeListing(dir string, content []byte) (file, error) {
+	list := file{name: dir, size: int64(len(content)), imageDir: dir}
+	c, err := newCache(s.CacheDir, nil)
+	if err != nil {
+		return list, err
+	}
+	list.path = filepath.Join(c.dir, fmt.Sprintf("classes-%.8x.jsonl", sha256.Sum256(append([]byte(realPath(dir)), content...))))
+	return list, atomicfile.EnsureContent(list.path, content, 0o644)
+}
+
+// videos returns the files that w has found with the extension of a video.
+func (w *walker) videos() []string {
+	return slices.DeleteFunc(slices.Clone(w.others), func(p string) bool { return !videofile.HasExtension(p) })
 }
 
 // areNotesBeside reports whether texts are a few notes and scripts beside many images, and no document that those illustrate.
@@ -87,7 +120,7 @@ func areNotesBeside(texts []file, images []string) bool {
 }
 
 // imageFolders name a dataset's pictures as such, as beside their masks, and so no class.
-var imageFolders = strings.Fields("images imgs img jpegimages")
+var imageFolders = strings.Fields("images imgs img jpegimages videos clips")
 
 // checkClassNames stops if the folders that give the labels seem to be no classes: imageFolders, or clips or sessions below the classes.
 func (s Settings) checkClassNames(dir string, names []string) error {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/data/dataset"
 )
 
 func TestClassFolderJudgesFilesByContent(t *testing.T) {
@@ -80,5 +82,34 @@ func TestClassFolderReadsItsTrainingImagesOrStops(t *testing.T) {
 				t.Errorf("read %d rows with the corrections %q, want %d with %q", read, corpus.Corrections.Names, c.classes*perFolder, c.correction)
 			}
 		})
+	}
+}
+
+func TestFoldersOfMediaAreListedAsRows(t *testing.T) {
+	for _, c := range []struct {
+		files string
+		use   dataset.Use
+		want  string
+	}{
+		{"jump/a.mp4 run/b.avi", dataset.Training, `{"video":"jump/a.mp4","label":"jump"} {"video":"run/b.avi","label":"run"}`},
+		{"a.png b.png", dataset.Testing, `{"image":"a.png"} {"image":"b.png"}`},
+		{"a.png b.png", dataset.Training, ""},
+	} {
+		files := map[string]string{}
+		for name := range strings.FieldsSeq(c.files) {
+			files["d/"+name] = "content"
+		}
+		s := tolerantSettings(t, files)
+		w := walker{ctx: t.Context(), seen: map[string]bool{}}
+		w.directory(s.Path[0])
+		lists, err := s.listClassFolder(s.Path[0], &w, c.use, t.Logf)
+		must(t, err)
+		var got []byte
+		if lists != nil {
+			got, _ = os.ReadFile(lists[0].path)
+		}
+		if strings.Join(strings.Fields(string(got)), " ") != c.want {
+			t.Errorf("%s: got %s", c.files, got)
+		}
 	}
 }

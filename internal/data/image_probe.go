@@ -34,7 +34,7 @@ func (s Settings) FindImageColumn(ctx context.Context) (_ string, cause error) {
 	for i := range c.files[:min(len(c.files), maxProbedRows)] {
 		found := c.probeImages(&c.files[i], only)
 		if len(found.columns) > 0 {
-			return found.columns[0], nil
+			return cmp.Or(found.series, found.columns[0]), nil
 		} else if found.inText {
 			return "", nil
 		}
@@ -47,6 +47,7 @@ func (s Settings) FindImageColumn(ctx context.Context) (_ string, cause error) {
 type imageProbe struct {
 	columns []string // that have a readable image, the likeliest first
 	copies  []string // those of columns that may have the same image as another
+	series  string   // the columns that are numbered like the first of those, as image_1 and image_2, separated by commas
 	inText  bool     // a message names a readable image itself
 	cause   error    // why the first value that looks like an image cannot be read
 }
@@ -93,6 +94,9 @@ func (x *decoder) probeImages(f *file, only string) (found imageProbe) {
 				firsts = append(firsts, root.Strip(sources[0]))
 			}
 		}
+		if found.columns != nil {
+			found.series = numberedSeries(p.Cells, found.columns[0])
+		}
 		for i, s := range firsts {
 			others := slices.Concat(firsts[:i], firsts[i+1:])
 			if slices.ContainsFunc(others, func(other imageref.Source) bool { return mayBeSameImage(s, other) }) {
@@ -109,6 +113,22 @@ func (x *decoder) probeImages(f *file, only string) (found imageProbe) {
 		}
 	}
 	return found
+}
+
+// numberedSeries joins the names of the cells that differ from column only in their last digit, or returns "" if there is no other.
+func numberedSeries(cells chat.Columns, column string) string {
+	stem := strings.TrimRight(column, digits)
+	var names []string
+	for _, c := range cells {
+		if len(c.Name) == len(stem)+1 && len(column) == len(c.Name) && strings.TrimRight(c.Name, digits) == stem {
+			names = append(names, c.Name)
+		}
+	}
+	if len(names) < 2 {
+		return ""
+	}
+	slices.Sort(names)
+	return strings.Join(names, ",")
 }
 
 // mayBeSameImage reports whether a row may give one image twice: by the same file name, or as a path and as bytes.
@@ -143,17 +163,13 @@ func (r columnReport) warnOfUnreadImages() (unread []string) {
 		parent, _, isMember := strings.Cut(column, ".")
 		isSibling := isMember && strings.HasPrefix(a.imageColumn, parent+".")
 		switch {
-		case column == a.imageColumn, a.hasImages && isMember && !isSibling:
+		case column == a.imageColumn, slices.Contains(strings.Split(a.imageColumn, ","), column), a.hasImages && isMember && !isSibling:
 			continue
 		case a.hasImages:
 			if slices.Contains(found.copies, column) || r.settings.MinKept == 0 {
 				log = r.log
 			}
-			fix = fmt.Sprintf("only one column is read, so list them in %.80q if they matter, or give each column an image part in data.template.prompt",
-				a.imageColumn)
-			if isSibling {
-				fix = fmt.Sprintf("only one member is read, so make %.80q a list if they matter", parent)
-			}
+			fix = fmt.Sprintf("if they belong in the prompt, set data.images.column to %.160q", a.imageColumn+","+column)
 		case a.hasVideos: // the column may list their frames
 			log = r.log
 		case !a.readsImages:

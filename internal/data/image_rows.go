@@ -22,7 +22,7 @@ import (
 type ImageSettings struct {
 	MaxTokens   int    `yaml:"max_tokens" default:"1024" min:"1" help:"Tokens per image; a larger image is scaled down. The model's own limit applies if it is lower."`
 	MinTokens   int    `yaml:"min_tokens" json:",omitempty" default:"0" min:"0" help:"A smaller image is enlarged to at least this many tokens; 0 keeps the model's minimum. The export keeps it."`
-	Column      string `yaml:"column" help:"Column or dotted path with each row's image or list of images. Without <image> tags or image parts, they go before the first user message. Rows without it use the column images or image, and only if a tag or part refers to it."`
+	Column      string `yaml:"column" help:"Column or dotted path with each row's image or list of images; or several, separated by commas. Without <image> tags or image parts, they go before the first user message. Rows without it use the column images or image, and only if a tag or part refers to it."`
 	Root        string `yaml:"root" input:"images" resume:"content" help:"Directory that relative image paths start at, and that no path may leave; empty uses the folder of each data file, and its folders images and videos. For rows in a folder such as test, train/images stands for test/images."`
 	LinkTarget  string `yaml:"link_target" resume:"content" help:"A directory outside the root that symbolic links below the root may lead into, such as one on another disk."`
 	StripPrefix string `yaml:"strip_prefix" resume:"free" help:"A directory to remove from the start of image paths, such as that of another machine. The rest starts at the root."`
@@ -52,10 +52,15 @@ type rowImage struct {
 	encoded string // the data URL, if the row has the image as text
 }
 
-// columnImages returns the images in a column of the current row.
+// columnImages returns the images in a column of the current row, or in several that are separated by commas.
 func (p *pass) columnImages(column string) (sources []imageref.Source, err error) {
 	if column == "" {
 		return nil, nil
+	}
+	if first, rest, isList := strings.Cut(column, ","); isList && !p.Cells.Get(column).Exists() {
+		sources, err = p.columnImages(first)
+		others, otherErr := p.columnImages(rest)
+		return append(sources, others...), cmp.Or(err, otherErr)
 	}
 	top, value := p.CellAt(column)
 	binaries := p.input.Binaries(top.Name)
@@ -74,6 +79,8 @@ func (p *pass) readImages(d *document) error {
 	if d.GeneratedChat && strings.Contains(d.Prompt, chat.ImagePad) {
 		return p.readGeneratedImages(d)
 	}
+	p.readHTMLImages(d.file, &d.Document)
+	p.readHTMLImages(d.file, d.Rejected)
 	p.readInlineImages(d.file, &d.Document)
 	p.readInlineImages(d.file, d.Rejected)
 	if p.images != nil && d.Contains(chat.ImagePad) {

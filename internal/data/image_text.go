@@ -15,6 +15,32 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 )
 
+// readHTMLImages rewrites each <img src="PATH"> in the prompts of a row without other images as <img>PATH</img>, if the file or
+// its folder exists. Any other such element may be the subject of a question about HTML. d may be nil.
+func (p *pass) readHTMLImages(f *file, d *rowdecode.Document) {
+	if d == nil || !d.Contains("<img ") || d.Chat.Images() > 0 || p.images == nil && p.onImage == nil {
+		return
+	}
+	if _, value := p.CellAt(p.ImageColumn()); !chat.IsEmpty(value) {
+		return
+	}
+	root := p.imageRoot(f)
+	replace := func(element string) string {
+		name := imageref.HTMLImage.FindStringSubmatch(element)[1]
+		if !root.MayHave(name) {
+			return element
+		}
+		p.Correct("the images of HTML elements in a prompt are read")
+		return "<img>" + name + "</img>"
+	}
+	d.Prompt = imageref.HTMLImage.ReplaceAllStringFunc(d.Prompt, replace)
+	for i, m := range d.Chat.Messages {
+		if m.Role == chat.User {
+			d.Chat.Messages[i].Content = imageref.HTMLImage.ReplaceAllStringFunc(m.Content, replace)
+		}
+	}
+}
+
 // readInlineImages makes parts of the paths in a chat's prompts. d may be nil. A question about HTML may
 // have such a tag too, so a missing file makes the row bad only once the file is known to have images.
 func (p *pass) readInlineImages(f *file, d *rowdecode.Document) {

@@ -14,7 +14,7 @@ func TestRowsWithoutTheirMediaAreRejected(t *testing.T) {
 		{"message field", withField + "\n", "", "its tag or field"},
 		{"path between tags", turnsRow("<video>a.mp4</video>q", "a"), "", "its tag or field"},
 		{"tag without an image", imageRow(`["A.png"]`, "<image>q", "a") + turnsRow("<image>r", "b"), "", "in 1 of 2 rows"},
-		{"object of images", withColumns(turnsRow("q", "a"), `"image": {"a": "A.png", "b": "B.png"}`), "image.a", `make "image" a list`},
+		{"object of images", withColumns(turnsRow("q", "a"), `"image": {"a": "A.png", "b": "B.png"}`), "image.a", `set data.images.column to "image.a,image.b"`},
 		{"embedded video", withColumns(turnsRow("q", "a"), `"video": {"bytes": "AAAA"}`), "", "cannot be embedded"},
 		{"segment of a list", partsRow(`{"type": "video", "video": ` + frames + `, "video_start": 1}`), "", "selects no segment"},
 		{"other segment keys", partsRow(`{"type": "video", "video": ` + frames + `, "start_time": 1}`), "", "selects no segment"},

@@ -12,6 +12,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
@@ -27,6 +28,7 @@ type unreadMedia struct {
 	isVideo bool
 	root    string // the folder at which their paths start, if that is not the configured one
 	example string // the path of an image, if the column has only ids
+	nested  string // a path that is inside the column's turns or text
 	cause   error  // why they cannot be read, if that is known
 }
 
@@ -71,7 +73,10 @@ func (m unreadMedia) describe(f *file, readsImages bool) string {
 	if m.cause != nil {
 		problem += fmt.Sprintf(", which cannot be read (%v)", m.cause)
 	}
-	if m.root != "" {
+	if m.nested != "" {
+		problem += fmt.Sprintf(", such as %.80q", m.nested)
+		remedies[0] = fmt.Sprintf("to use them, give each user message their paths in a field %q", kind)
+	} else if m.root != "" {
 		remedies[0] += fmt.Sprintf(" and data.images.root to %q", m.root)
 	} else if m.example != "" {
 		remedies[0] = fmt.Sprintf("to use them, replace the ids with paths such as %q, and set data.images.column to %.80q", m.example, m.column)
@@ -99,6 +104,7 @@ func (x *decoder) findUnreadMedia(f *file, a *columnAudit, skipped []string) unr
 	options.IgnoresVectors = true
 	findsVideos := x.settings.Videos.Column != noVideoColumn
 	n, links, linked := 0, 0, ""
+	nested, first := 0, unreadMedia{}
 	for row := range x.probed.read(f, in, options) {
 		p.Cells = chat.AppendColumns(p.Cells[:0], row)
 		for _, column := range imageref.Candidates(p.Cells, "") {
@@ -120,14 +126,45 @@ func (x *decoder) findUnreadMedia(f *file, a *columnAudit, skipped []string) unr
 				links, linked = links+1, cmp.Or(linked, strings.Clone(column))
 			}
 		}
+		if m := findNestedMedia(root, p.Cells, skipped); m.column != "" && a.read != nil && (findsVideos || !m.isVideo) {
+			nested, first = nested+1, cmp.Or(first, m)
+		}
 		if n++; n == probedImageRows {
 			break
 		}
+	}
+	if nested > 0 && 10*nested >= n { // a few chats may mention a file
+		return first
 	}
 	if 10*links < n || linked == "" { // a few of many kinds of links
 		return unreadMedia{}
 	}
 	return unreadMedia{column: linked, isVideo: true, cause: imageref.ErrVideoURL}
+}
+
+// findNestedMedia returns the first file of media that a row names in a list of objects, such as its turns, or in an HTML element.
+func findNestedMedia(root imageref.Root, cells chat.Columns, skipped []string) unreadMedia {
+	for _, c := range cells {
+		hasObjects := columns.Parse(c.Value).Get("0").IsObject()
+		if slices.Contains(skipped, c.Name) || !hasObjects && !strings.Contains(c.Value.Str, "<img ") {
+			continue
+		}
+		for _, name := range columns.Texts(c.Value) {
+			if strings.Contains(name, "<img ") {
+				if match := imageref.HTMLImage.FindStringSubmatch(name); match != nil {
+					name = match[1]
+				}
+			}
+			if !mayBePath(name, false) {
+				continue
+			}
+			if m, ok := sniffMedia(root, name); ok {
+				m.column, m.nested = strings.Clone(c.Name), strings.Clone(name)
+				return m
+			}
+		}
+	}
+	return unreadMedia{}
 }
 
 // mayBePath reports whether a value is worth a look at the disk. Unless thorough, it needs an extension or a scheme.

@@ -131,7 +131,67 @@ func TestSecondColumnOfImagesStopsTheRun(t *testing.T) {
 	openLogged(t, settings("A.png"), o)
 	s := settings("B.png")
 	_, err := Open(t.Context(), s, o)
-	wantError(t, err, `without the images in its column "after"`, AllowUnusedData)
+	wantError(t, err, `without the images in its column "after"`, `"images,after"`, AllowUnusedData)
+	both := imageSettings(t, o, "a.jsonl", withColumns(turnsRow("q", "a"), `"images": ["A.png"], "after": "B.png"`))
+	both.MinKept, both.Images.Column = defaultMinKept, "images,after"
+	if d, _ := openLogged(t, both, o); d.Stats.Images != 2 {
+		t.Errorf("read %d images of two columns", d.Stats.Images)
+	}
 	s.Allow = []string{AllowUnusedData}
 	openLogged(t, s, o)
+}
+
+func TestMediaInsideTurnsIsReadOrStopsTheRun(t *testing.T) {
+	o := imageOptions(t)
+	withField := func(field string) string {
+		return `{"messages": [{"role": "user", "content": "q", ` + field + `}, {"role": "assistant", "content": "a"}]}`
+	}
+	for _, c := range []struct {
+		row     string
+		images  int
+		problem string
+	}{
+		{row: `{"conversations": [{"user": "q", "assistant": "a", "image": "A.png"}]}`, images: 1},
+		{row: turnsRow(`Is <img alt="x" src='A.png' /> like <img src="B.png">?`, "a"), images: 2},
+		{row: turnsRow(`Why is <img src="static/logo.png"> not shown?`, "a")},
+		{row: turnsRow(`<img src="https://example.invalid/a.png"> What is it?`, "a"), problem: "which its tag or field refers to"},
+		{row: withField(`"attachments": [{"file": "A.png"}]`), problem: `without the images in its column "messages", such as "A.png"`},
+		{row: withField(`"avatar": "absent.png"`)},
+	} {
+		s := imageSettings(t, o, "a.jsonl", c.row)
+		s.MinKept = defaultMinKept
+		d, err := Open(t.Context(), s, o)
+		if c.problem != "" {
+			wantError(t, err, c.problem)
+			continue
+		}
+		must(t, err)
+		if uploaded := s.ImagePaths(t.Context()); d.Stats.Images != c.images || len(uploaded) != c.images {
+			t.Errorf("%s: read %d images and would upload %q, want %d", c.row, d.Stats.Images, uploaded, c.images)
+		}
+	}
+}
+
+func TestNumberedImageColumnsAreAllRead(t *testing.T) {
+	o := imageOptions(t)
+	s := imageSettings(t, o, "a.jsonl", withColumns(turnsRow("q", "a"), `"image_1": "A.png", "image_2": null`)+
+		withColumns(turnsRow("q", "a"), `"image_1": "B.png", "image_2": "C.png"`))
+	s.MinKept = defaultMinKept
+	s.Images.Column, _ = s.FindImageColumn(t.Context())
+	if d, log := openLogged(t, s, o); s.Images.Column != "image_1,image_2" || d.Stats.Images != 3 || strings.Contains(log, "image_") {
+		t.Errorf("got the columns %q, %d images and the log %q", s.Images.Column, d.Stats.Images, log)
+	}
+}
+
+func TestUnconvertedKeypointsStopTheRun(t *testing.T) {
+	o := imageOptions(t)
+	for _, c := range []struct{ answer, unit, problem string }{
+		{`{"nose": [2, 3], "left_eye": [4, 5]}`, "", "fit the image's pixels"},
+		{`{"bbox_2d": [1, 1, 6, 6], "nose": [2, 3]}`, "pixels", "that fit its image are not converted"},
+	} {
+		s := imageSettings(t, o, "a.jsonl", strings.Repeat(imageRow(`["A.png"]`, "<image>q", c.answer), 10))
+		s.MinKept, s.Images.Coordinates = defaultMinKept, c.unit
+		_, err := Open(t.Context(), s, o)
+		wantError(t, err, c.problem, AllowWrongUnit)
+	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/imageref"
 )
 
 // This file has the ignored parts of rows without which a run would learn another task.
@@ -95,7 +96,12 @@ func expectsMedia(m chat.Message) bool {
 	content := strings.TrimSpace(m.Content)
 	isAtEdge := func(tag string) bool { return strings.HasPrefix(content, tag) || strings.HasSuffix(content, tag) }
 	hasImages := func(f chat.Field) bool { return chat.IsImage(f.Name) && !chat.IsEmpty(gjson.Parse(f.JSON)) }
-	return m.Role == chat.User && (isAtEdge(chat.ImageTag) || isAtEdge(chat.VideoTag) || slices.ContainsFunc(m.Extra, hasImages))
+	element := ""
+	if strings.Contains(content, "<img ") {
+		element = imageref.HTMLImage.FindString(content)
+	}
+	return m.Role == chat.User && (isAtEdge(chat.ImageTag) || isAtEdge(chat.VideoTag) || element != "" && isAtEdge(element) ||
+		slices.ContainsFunc(m.Extra, hasImages))
 }
 
 // heldOutValues name a split, and hardly ever a subject, as "evaluation" may.

@@ -183,7 +183,7 @@ func (c guesser) auditSettings() {
 	default:
 		read = []string{s.TextKey}
 	}
-	c.noteUnread(c.set.table.Audit(columns.Names{}, append(read, c.set.names.Image)...))
+	c.noteUnread(c.set.table.Audit(columns.Names{}, append(read, strings.Split(c.set.names.Image, ",")...)...))
 }
 
 // addColumnAdvice ends the note that lists unread columns. It names no column to add, because one such as

@@ -41,9 +41,12 @@ func PlaceVideos(content string, n int) (string, error) {
 	return place(content, n, VideoTag, Video{}.Part())
 }
 
+// mediaFields are the members of a message or a turn that name its files.
+var mediaFields = []string{"videos", "video", "images", "image"}
+
 // placeMediaFields moves the files that a message names in a field, as Ollama's and CogVLM's do, to its tags or else to its start.
 func (c *Conversation) placeMediaFields(m *Message) error {
-	for _, key := range []string{"videos", "video", "images", "image"} {
+	for _, key := range mediaFields {
 		tag, parts := ImageTag, []string(nil)
 		for _, item := range gjson.Parse(m.field(key)).Array() {
 			name, _ := ImageName(item)            // other values stay unread, which a check reports

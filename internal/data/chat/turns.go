@@ -108,13 +108,19 @@ func convertTurn(turn gjson.Result, isFirst bool) (messages []gjson.Result) {
 	if system := turn.Get(System); isFirst && system.Str != "" {
 		messages = append(messages, newMessage(System, system.Raw, ""))
 	}
-	messages = append(messages, newMessage(User, quote(question.Str), ""))
+	var media string
+	for _, key := range mediaFields {
+		if value := turn.Get(key); value.Exists() {
+			media += "," + quote(key) + ":" + value.Raw
+		}
+	}
+	messages = append(messages, newMessage(User, quote(question.Str), media))
 	if reply.Type == gjson.Null {
 		return messages
 	}
 	var fields string // kept, so that a warning names those that the template leaves out
 	if turn.IsObject() && !namesSpeakers(turn) {
-		fields = otherMembers(turn, questionKey, replyKey, System)
+		fields = otherMembers(turn, append([]string{questionKey, replyKey, System}, mediaFields...)...)
 	}
 	return append(messages, newMessage(Assistant, quote(reply.Str), fields))
 }

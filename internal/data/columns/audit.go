@@ -241,7 +241,7 @@ var hashSeed = maphash.MakeSeed()
 func (t *Table) hashExamples(n Names) (h exampleHashes) {
 	for row := range t.examined {
 		var prompt, answer strings.Builder
-		for _, path := range append(slices.Clone(n.Prompt), n.Image) {
+		for _, path := range slices.Concat(n.Prompt, strings.Split(n.Image, ",")) {
 			v := Get(row, path)
 			if messages := messagesOf(v); n.Answers == nil && len(messages) > 1 {
 				for i, m := range slices.Backward(messages) {

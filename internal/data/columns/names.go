@@ -3,6 +3,7 @@ package columns
 import (
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // Names are the roles of a table's columns, each a name or a dotted path. A * in a path stands for each item of a list.
@@ -23,7 +24,7 @@ func (n Names) Answer() string {
 
 // Columns returns all paths that n has.
 func (n Names) Columns() []string {
-	all := slices.Concat(n.Prompt, n.Answers, []string{n.Rejected, n.Preference, n.Image})
+	all := slices.Concat(n.Prompt, n.Answers, []string{n.Rejected, n.Preference}, strings.Split(n.Image, ","))
 	return slices.DeleteFunc(all, func(path string) bool { return path == "" })
 }
 

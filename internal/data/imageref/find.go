@@ -20,6 +20,9 @@ const maxNested = 256
 // Inline matches a path between Qwen-VL's tags or between Qwen's vision tokens.
 var Inline = lazyregexp.New(`<img>([^<>\n]+)</img>|<\|vision_start\|>([^<>\n]+)<\|vision_end\|>`)
 
+// HTMLImage matches an HTML element whose source is an image file. That is its group.
+var HTMLImage = lazyregexp.New(`<img\s(?:[^<>]*\s)?src=["']?([^"'<>\n]+\.(?i:png|jpe?g|gif|webp|bmp|tiff?))["'\s]?[^<>]*>(?:</img>)?`)
+
 // InlinePath returns the image in a match of Inline, or "" for other text.
 func InlinePath(match []string) string {
 	name := strings.TrimSpace(match[1] + match[2])
@@ -84,7 +87,7 @@ var imageName = lazyregexp.New(`^(?:mage|img|ideo)[\w-]*(?:\\*["'>]|\\+u003[eE])
 
 // MayBeIn is false if a row in JSON has no tag and no part. It is faster than decoding the row.
 func MayBeIn(row string) bool {
-	if strings.Contains(row, "|vision_start|") {
+	if strings.Contains(row, "|vision_start|") || strings.Contains(row, "<img ") || strings.Contains(row, `\u003cimg `) {
 		return true
 	}
 	for _, word := range []string{"mage", "img", "ideo"} {

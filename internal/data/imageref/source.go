@@ -71,6 +71,13 @@ func (r Root) Strip(s Source) Source {
 	return s
 }
 
+// MayHave reports whether a path names a file in r, or one that is missing from a folder there.
+func (r Root) MayHave(name string) bool {
+	name = r.Strip(Source{Name: name}).Name
+	folder := filepath.Dir(name)
+	return exists(pixels.Join(r.Dir, name)) || filepath.IsLocal(folder) && folder != "." && exists(pixels.Join(r.Dir, folder))
+}
+
 // WithExtension completes the id of an image that has a file of that name.
 func (r Root) WithExtension(s Source) Source {
 	if !s.IsPath() || pixels.HasExtension(s.Name) {

@@ -92,7 +92,7 @@ func (x *Decoder) MayHoldImages(column string) bool {
 	return x.IsNamedColumn(column) || chat.IsImage(column)
 }
 
-// IsNamedColumn reports whether data.images.column is that column, or a path that starts at it.
+// IsNamedColumn reports whether data.images.column is that column, a path that starts at it, or a list with either.
 func (x *Decoder) IsNamedColumn(column string) bool { return startsPath(column, x.Options.ImageColumn) }
 
 // IsNamedVideoColumn is IsNamedColumn for data.videos.column.
@@ -105,18 +105,29 @@ func (x *Decoder) namesMedia(text string) bool {
 	return text != "" && (text == x.Cells.Get(x.Options.ImageColumn).String() || text == x.Cells.Get(x.Options.VideoColumn).String())
 }
 
-func startsPath(column, path string) bool {
-	rest, ok := strings.CutPrefix(path, column)
-	return column != "" && ok && (rest == "" || rest[0] == '.')
+// startsPath reports whether one of the comma-separated paths starts at column.
+func startsPath(column, paths string) bool {
+	for path := range strings.SplitSeq(paths, ",") {
+		if rest, ok := strings.CutPrefix(path, column); column != "" && ok && (rest == "" || rest[0] == '.') {
+			return true
+		}
+	}
+	return column != "" && column == paths
 }
 
 // CellAt returns the value of a column or a dotted path in the current row, and the column that has it.
+// Of comma-separated paths, it takes the first that has a value.
 func (x *Decoder) CellAt(path string) (top chat.Column, value gjson.Result) {
 	for _, c := range x.Cells {
 		if c.Name == path {
 			top, value = c, c.Value
 		} else if rest, ok := strings.CutPrefix(path, c.Name+"."); ok && !value.Exists() {
 			top, value = c, columns.Get(c.Value, rest)
+		}
+	}
+	if first, rest, isList := strings.Cut(path, ","); isList && !value.Exists() {
+		if top, value = x.CellAt(first); chat.IsEmpty(value) {
+			return x.CellAt(rest)
 		}
 	}
 	return top, value
@@ -126,7 +137,9 @@ func (x *Decoder) CellAt(path string) (top chat.Column, value gjson.Result) {
 // data.images.column or the videos of data.videos.column. A caption is often in a column "text".
 func (x *Decoder) excludesText(hasColumn func(string) bool) bool {
 	o := x.Options
-	return (o.ImageColumn != "" && hasColumn(o.ImageColumn) || o.VideoColumn != "" && hasColumn(o.VideoColumn)) && o.detectsLayout()
+	first, _, _ := strings.Cut(o.ImageColumn, ",")
+	hasImages := o.ImageColumn != "" && (hasColumn(o.ImageColumn) || hasColumn(first))
+	return (hasImages || o.VideoColumn != "" && hasColumn(o.VideoColumn)) && o.detectsLayout()
 }
 
 // ImageColumn returns the current row's column of images, or "". Without data.images.column in the row, it

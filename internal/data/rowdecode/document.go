@@ -104,7 +104,7 @@ func (d *Document) PromptAndReply() (prompt []chat.Message, reply string) {
 // mayHaveImages is false if the document refers to no image or video, given that no column of them is named.
 func (d *Document) mayHaveImages() bool {
 	return d.Chat.Images() > 0 || d.Rejected != nil && d.Rejected.mayHaveImages() ||
-		slices.ContainsFunc([]string{chat.ImageTag, chat.ImagePad, chat.VideoTag, chat.VideoPad, "</img>", "<|vision_end|>"}, d.Contains)
+		slices.ContainsFunc([]string{chat.ImageTag, chat.ImagePad, chat.VideoTag, chat.VideoPad, "</img>", "<img ", "<|vision_end|>"}, d.Contains)
 }
 
 // HasVideoParts reports whether the messages of the document, or of either side of a pair, have a video.
