@@ -130,7 +130,9 @@ func TestRefusals(t *testing.T) {
 		verl + "--config-name=own":                  "Hydra's other configs",
 		easyR1 + "algorithm.use_kl_loss=false":      "subtracts a KL penalty",
 
-		verl + "actor_rollout_ref.actor.entropy_coeff=0.001": "there is no entropy bonus",
+		verl + "actor_rollout_ref.actor.entropy_coeff=0.001":                    "there is no entropy bonus",
+		verl + "actor_rollout_ref.rollout.response_length=7":                    "differs from data.max_response_length",
+		verl + "+actor_rollout_ref.model.override_config.attention_dropout=0.1": "as their files describe them",
 	} {
 		expectRefusal(t, command, onGPUs(1), text)
 	}
@@ -193,6 +195,9 @@ func TestRolloutsBecomeSteps(t *testing.T) {
 		return object{"prompt": []object{{"role": "user", "content": fmt.Sprint(i)}, {"role": "assistant", "content": "So"}}}
 	})
 	expect(t, verl+"data.train_files=open.jsonl", none, "data.assistant_prefill=close")
+	const override = " +actor_rollout_ref.model.override_config."
+	expect(t, verl+"data.max_response_length=9 actor_rollout_ref.rollout.response_length=9"+override+"attention_dropout=0."+
+		override+"embd_pdrop=0."+override+"resid_pdrop=0."+override+"max_position_embeddings=512", none, "train.grpo.max_completion_length=9")
 	writeFile(t, "easy.yaml", easyR1File)
 	writeFile(t, "format.jinja", "{{ content | trim }} Box it.\n")
 	expect(t, easyR1+"data.format_prompt=format.jinja trainer.max_steps=100", none,

@@ -66,6 +66,11 @@ func (v verl) translate(ctx context.Context, r *Recipe) {
 		limit.cuts = "stops with an error"
 	}
 	r.carryLimit(limit)
+	for _, length := range []string{"prompt_length", "response_length"} {
+		if key, dataKey := "actor_rollout_ref.rollout."+length, "data.max_"+length; r.isSet(key) && r.whole(key) != r.whole(dataKey) {
+			r.refuse(key, "it differs from %s, which sets the length", dataKey)
+		}
+	}
 	v.carryData(ctx, r)
 	keys := verlKeys
 	if r.isSet(verlActor + "optim.warmup_style") {
