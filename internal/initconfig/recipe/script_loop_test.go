@@ -41,6 +41,23 @@ func TestScriptWithOwnOptimizerAndReportingCallbacks(t *testing.T) {
 	}
 }
 
+func TestScriptSubclassKeepsOptimAndTheSamplersLastBatch(t *testing.T) {
+	enterScripts(t, "latest")
+	got, err := importScript(t, "python subclass.py adamw_bnb_8bit", "get_train_dataloader")
+	must(t, err)
+	wantImport(t, got, nil, "AdamW's states are f32")
+	rows, err := os.ReadFile("run-rows/train.jsonl")
+	must(t, err)
+	if n := strings.Count(string(rows), "\n"); n != 5 {
+		t.Errorf("got %d rows, want all 5", n)
+	}
+	t.Run("adafactor", func(t *testing.T) {
+		testtier.Full(t)
+		_, err := importScript(t, "python subclass.py adafactor", "get_train_dataloader")
+		wantError(t, err, `"adafactor" is not supported`)
+	})
+}
+
 func TestScriptCallbacksThatChangeTrainingAreRefused(t *testing.T) {
 	enterScripts(t, "latest")
 	_, refusal := wantRefusals(t, "callbacks.py")

@@ -198,8 +198,9 @@ def batch_size(loader: Any) -> int:
 @functools.cache
 def sampled_batches(loader: Any) -> list[Any]:
     """Returns one epoch of a batch sampler, with its last batch. An entry of a batch is an index, or a pack's indices."""
-    with replaced(loader.batch_sampler, drop_last=False):
-        return list(loader.batch_sampler)
+    # Axolotl's sampler caches its batches without the last, and cuts them to the fewest that it has counted.
+    with replaced(loader.batch_sampler, drop_last=False, _batches=None, _len_across_ranks=None):
+        return list(iter(loader.batch_sampler))
 
 
 def groups_of(loader: Any, limit: int | None) -> Iterator[list[Any]]:
@@ -226,11 +227,16 @@ def groups_again(loader: Any) -> Iterator[list[Any] | None]:
 
 
 def check_sampler(trainer: Any, loader: Any) -> None:
-    """Refuses an epoch that does not have each item once, unless the script's own method for it is refused."""
+    """Refuses an epoch without each item once, unless the script's own method for it is refused. A batch sampler may drop some."""
     is_refused = any(finding.key.endswith(("sampler", "dataloader")) for finding in session.refusals)
-    if is_refused or is_stream(loader.dataset) or loader.batch_size is None:
+    if is_refused or is_stream(loader.dataset):
         return
-    if sorted(map(int, loader.sampler)) != list(range(len(loader.dataset))):
+    if loader.batch_size is None:
+        entries = itertools.chain.from_iterable(sampled_batches(loader))
+        seen = {int(i) for entry in entries for i in (entry if isinstance(entry, list) else [entry])}
+        if missing := len(loader.dataset) - len(seen):
+            session.differ("sampler", f"its first epoch leaves out {missing} of {len(loader.dataset)} rows, and the run never trains those")
+    elif sorted(map(int, loader.sampler)) != list(range(len(loader.dataset))):
         text = f"{type(loader.sampler).__name__} repeats or skips rows; the run trains each once in an epoch"
         session.refuse("sampler", text, trainer.gofsdp_place)
 

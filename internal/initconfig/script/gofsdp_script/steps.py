@@ -49,12 +49,17 @@ class Recorder:
             raise loop.Finished
 
 
+def is_given(trainer: Any, part: str) -> bool:
+    """Reports whether the script has passed the trainer its "optimizer" or its "scheduler"."""
+    names = ("optimizer", "optimizer_cls_and_kwargs") if part == "optimizer" else ("lr_scheduler",)
+    return any(getattr(trainer, name, None) is not None for name in names)
+
+
 def has_own(trainer: Any, part: str) -> bool:
     """Reports whether the arguments may not describe the trainer's "optimizer" or its "scheduler"."""
-    given = ("optimizer", "optimizer_cls_and_kwargs") if part == "optimizer" else ("lr_scheduler",)
     methods = {name for name, _ in inspection.replaced_methods(trainer, origin.is_known)}
     creators = {f"create_{part}", "create_optimizer_and_scheduler"}
-    return any(getattr(trainer, name, None) is not None for name in given) or not methods.isdisjoint(creators)
+    return is_given(trainer, part) or not methods.isdisjoint(creators)
 
 
 def check_optimizer(trainer: Any) -> None:
@@ -101,7 +106,7 @@ def set_arguments(trainer: Any, **values: Any) -> None:
 def carry_optimizer(trainer: Any, group: dict[str, Any]) -> None:
     """Gives the arguments the settings of an optimizer that the script has made."""
     beta1, beta2 = group["betas"]
-    set_arguments(trainer, adam_beta1=beta1, adam_beta2=beta2, adam_epsilon=group["eps"], optim="adamw_torch")
+    set_arguments(trainer, adam_beta1=beta1, adam_beta2=beta2, adam_epsilon=group["eps"])
     set_arguments(trainer, weight_decay=group["weight_decay"], learning_rate=group["peak"])
 
 
@@ -129,6 +134,8 @@ def observe(
     """Returns script.Loop. watched has functions whose results no callback may change, by their descriptions."""
     recorder, runner = Recorder(trainer, batches, rows), callbacks.Runner(trainer, watched)
     own_optimizer, own_schedule = has_own(trainer, "optimizer"), has_own(trainer, "scheduler")
+    if is_given(trainer, "optimizer"):  # otherwise optim may choose it, which the loop cannot see, because it always takes AdamW
+        set_arguments(trainer, optim=type(trainer.args.optim)("adamw_torch"))
 
     def on_event(event: str, **options: Any) -> None:
         if event == "on_epoch_begin":
