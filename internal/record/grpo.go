@@ -75,11 +75,18 @@ type RewardTrend struct {
 	// TiedGroups counts the groups of the latest steps in which nearly all tied. TiedSum is the sum of their mean rewards.
 	TiedGroups int     `json:"tied_groups,omitempty"`
 	TiedSum    float64 `json:"tied_sum,omitempty"`
+	// FailedCalls is the number of tool calls that failed, divided by the size of a group. ToolWorked says that one did not.
+	FailedCalls float64 `json:"failed_calls,omitempty"`
+	ToolWorked  bool    `json:"tool_worked,omitempty"`
 }
 
 // Add includes a step of that many groups.
 func (t *RewardTrend) Add(groups int, m Metrics) {
 	const minTied = 0.9
+	if calls, failed := m["tools/call_frequency"], m["tools/failure_frequency"]; calls > 0 {
+		t.FailedCalls += float64(groups) * calls * failed
+		t.ToolWorked = t.ToolWorked || failed < 1
+	}
 	reward, scored := m["reward"]
 	switch {
 	case !scored:

@@ -32,6 +32,9 @@ func findRuin(r *record.Run, leaked bool) (_ Verdict, found bool) {
 	if i, damaged := losswatch.Damage(r); damaged && !keepsScore(r.Task) {
 		return Ruined.because(losswatch.Describe(i), losswatch.Advice(i)...), true
 	}
+	if v, found := findBrokenAgent(r); found {
+		return v, true
+	}
 	var decline string
 	if !leaked {
 		decline = cmp.Or(taskDecline(r), rewardDecline(r), pairDecline(r), lossDecline(r))
@@ -47,6 +50,23 @@ func findRuin(r *record.Run, leaked bool) (_ Verdict, found bool) {
 			"lower train.lr, unless the loss was still falling", "train longer", "balance the answers, and check that the prompts determine them"), true
 	case r.Losses.Spike > 0 && r.Task == nil && guessesClasses(r):
 		return Ruined.because(spike+", and is now worse than that of a guess", lowerRate...), true
+	}
+	return Verdict{}, false
+}
+
+// findBrokenAgent reports an agent that was trained without a working tool, or whose episodes fail since its training.
+func findBrokenAgent(r *record.Run) (_ Verdict, found bool) {
+	const minFailedCalls = 16 // per member of a group
+	g, exported := r.GRPO, cmp.Or(r.ExportedStep, int(value(r.Figures.Steps)))
+	if t := g.Trend; exported > 0 && t.FailedCalls >= minFailedCalls && !t.ToolWorked {
+		return Ruined.because("every tool call in training failed, so the model could learn only to do without its tools",
+			"fix the tool, whose errors are in completions.jsonl", "fine-tune the model on a few calls first"), true
+	}
+	// A rollout succeeded between two evaluations, so an outage does not explain that both failed.
+	failed := slices.DeleteFunc(slices.Clone(g.Warnings), func(w record.RewardWarning) bool { return w.Kind != "failed_evaluation" })
+	if g.Before != nil && !g.Before.TooManyFailed && len(failed) > 1 && failed[len(failed)-1].Step == exported {
+		return Ruined.because("too many of its held-out episodes fail, unlike those before training",
+			"catch the model's mistakes, such as too many turns, and return a low reward", "check the errors in the log"), true
 	}
 	return Verdict{}, false
 }

@@ -95,6 +95,23 @@ func TestOf(t *testing.T) {
 			r.GRPO.Before.Replies, r.GRPO.After.Replies = &record.HeldOutReplies{Scored: 40, TopReply: 20}, &after
 		})
 	}
+	// calling has a higher reward after steps in which these shares of the tool calls failed.
+	calling := func(failed ...float64) *record.Run {
+		return with(rewarded(0.2, 0.8), func(r *record.Run) {
+			r.ExportedStep = len(failed)
+			for _, share := range failed {
+				r.GRPO.Trend.Add(8, record.Metrics{"tools/call_frequency": 1, "tools/failure_frequency": share})
+			}
+		})
+	}
+	failingAt := func(steps ...int) *record.Run {
+		return with(rewarded(0.2, 0.8), func(r *record.Run) {
+			r.ExportedStep, r.GRPO.After = 10, nil
+			for _, step := range steps {
+				r.GRPO.Warnings = append(r.GRPO.Warnings, record.RewardWarning{Kind: "failed_evaluation", Step: step})
+			}
+		})
+	}
 	for name, c := range map[string]struct {
 		run  *record.Run
 		kind Kind
@@ -149,6 +166,12 @@ func TestOf(t *testing.T) {
 		"only empty lists match": {with(learned(), func(r *record.Run) {
 			r.Task.Graded = &record.GradedScore{Metric: score.ItemF1, Interval: &[2]float64{}, Baseline: 0.25}
 		}), NotBetter, "item F1 is no higher"},
+		"tool is down":   {calling(1, 1), Ruined, "every tool call"},
+		"tool worked":    {calling(1, 0.9, 1), Better, "reward"},
+		"few calls":      {calling(1), Better, "reward"},
+		"episodes fail":  {failingAt(8, 10), Ruined, "episodes fail"},
+		"late outage":    {failingAt(10), Unknown, "no held-out"},
+		"earlier outage": {failingAt(4, 6), Unknown, "no held-out"},
 		"noisy reward":   {rewarded(0.6, 0.4), NotBetter, "reward"},
 		"lost reward":    {rewarded(1, 0), Ruined, "reward fell"},
 		"ranked pairs":   {paired(0.9, 1), Better, "pairs"},
