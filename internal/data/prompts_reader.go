@@ -230,7 +230,6 @@ func (r *promptReader) render(p *pendingPrompt) {
 	split := words
 	if s.Environment {
 		words = wordHash{}.with(gjson.Get(q.Row, "@ugly").Raw).sum
-		id = promptID{} // equal prompts are different tasks
 	} else if !s.hasStoredSplit() {
 		split, images = cmp.Or(id.splitKey, words), wordHash{}
 	} else if bare := r.fixed.remove(d); bare != d {

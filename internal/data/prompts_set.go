@@ -351,7 +351,11 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 	p := &Prompts{seed: uint64(r.settings.Seed), cacheKey: r.stored.key, order: &epochOrder{}}
 	held := map[uint64]bool{}
 	var heldRows []promptRow
+	repeats := map[string]int{} // of an environment's rows; it makes a new task from each copy
 	for _, row := range r.rows {
+		if r.settings.Environment {
+			repeats[row.trained]++
+		}
 		if r.split.holdsOutPrompt(row) {
 			p.Longest = max(p.Longest, len(row.PromptIDs))
 			held[row.words] = true
@@ -369,7 +373,7 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 			continue
 		}
 		r.scanned.Account.Trained++
-		if r.known == nil {
+		if r.known == nil && repeats[row.trained] < 2 {
 			addToHistory(&r.trained, decodeContents(row.trained))
 		}
 		copies := 1

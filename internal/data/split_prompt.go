@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
@@ -16,6 +18,7 @@ type promptHasher struct {
 	frames frames
 	// continued counts the sampled chats that go on after a question. One that several share, such as a greeting, identifies none.
 	continued map[content]int
+	wholeRows bool // an environment gets all columns, so equal prompts may be different tasks
 }
 
 // promptID is what identifies the prompt of a row. It is zero for a row without one.
@@ -29,7 +32,7 @@ type promptID struct {
 // newPromptHasher examines the first rows, to learn what most of them share.
 func (s *split) newPromptHasher(first documents) promptHasher {
 	fixed := s.findWording(first, (*document).asChat)
-	h := promptHasher{fixed: fixed, continued: map[content]int{}}
+	h := promptHasher{fixed: fixed, continued: map[content]int{}, wholeRows: s.corpus.settings.Environment}
 	var requests []string
 	h.common, _ = s.findOpenings(first, func(d *document) *document {
 		bare := fixed.remove(d.asChat())
@@ -47,6 +50,10 @@ func (s *split) newPromptHasher(first documents) promptHasher {
 }
 
 func (h promptHasher) identify(d *document) (id promptID) {
+	if h.wholeRows {
+		row := []content{{words: wordHash{}.with(gjson.Get(d.Row.JSON(), "@ugly").Raw).sum}}
+		return promptID{trained: row, scored: row}
+	}
 	whole := d.asChat()
 	if whole.Kind == rowdecode.PlainText {
 		return id
