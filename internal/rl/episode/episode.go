@@ -82,6 +82,12 @@ func (e *Episode) Stopped() bool {
 	return e.Finish == decode.Stop || e.ModelCalls != nil && e.Finish == decode.Complete
 }
 
+// IsUnanswered reports whether the last turn has a call in place of an answer: one that is malformed, or
+// after which a limit ended the episode. A call that ends the environment's task is an answer.
+func (e *Episode) IsUnanswered() bool {
+	return e.ModelCalls == nil && !e.Done && e.Chat != nil && (e.Malformed || e.Chat.EndsWithCalls())
+}
+
 // IsSampled reports whether the model chose token i.
 func (e *Episode) IsSampled(i int) bool { return e.Masked == nil || !e.Masked[i] }
 

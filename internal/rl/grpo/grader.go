@@ -255,6 +255,9 @@ func (g *Grader) completions(episodes []episode.Episode) []reward.Completion {
 		}
 		if g.scorer != nil && g.uses(reward.Answer) {
 			c.Correct = g.scorer.Correct(p, last)
+			if c.Correct != nil && p.ToolCalls == "" && e.IsUnanswered() { // a marker may match in a call's arguments
+				c.Correct = new(false)
+			}
 		}
 		batch[i] = c
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
@@ -32,7 +33,8 @@ func (s Spec) scoreBuiltin(c Completion, maxLength int) float64 {
 		passed = isJSON(c.Text) && !opensReasoning.MatchString(c.Rendered) ||
 			reasoning.MatchString(c.Text) && isJSON(reasoning.ReplaceAllString(c.Text, ""))
 	case Pattern:
-		passed = s.pattern.MatchString(c.Text)
+		passed = s.pattern.MatchString(c.Text) ||
+			s.namesOpeningTag() && s.pattern.MatchString(opensReasoning.FindString(c.Rendered)+c.Text)
 	case Length: // DAPO's soft overlong punishment (arXiv:2503.14476)
 		free := s.freeTokens
 		if free < 0 {
@@ -44,6 +46,12 @@ func (s Spec) scoreBuiltin(c Completion, maxLength int) float64 {
 		return 1
 	}
 	return 0
+}
+
+// namesOpeningTag reports whether s is a pattern with the tag that opens a think block. Many chat templates
+// write that tag for the model, so the reply lacks it.
+func (s Spec) namesOpeningTag() bool {
+	return s.Kind == Pattern && strings.Contains(s.pattern.String(), "<think")
 }
 
 func isJSON(text string) bool { return score.Parse(text).Kind() == score.JSON }
@@ -63,8 +71,8 @@ func Satisfied(specs []string) map[string]float64 {
 	return scores
 }
 
-// These count the corrections of the rewards "iou", "point" and "json".
-const iouVersion, pointVersion, jsonVersion = 5, 2, 1
+// These count the corrections of the rewards "iou", "point", "json" and "pattern".
+const iouVersion, pointVersion, jsonVersion, patternVersion = 5, 2, 1, 1
 
 // ScorerVersion rises with each correction of a built-in reward in specs. It is 0 if none has had one.
 func ScorerVersion(specs []string) (version int) {
@@ -79,6 +87,9 @@ func ScorerVersion(specs []string) (version int) {
 	}
 	if slices.Contains(specs, string(JSON)) {
 		version += jsonVersion
+	}
+	if slices.ContainsFunc(specs, func(entry string) bool { s, err := Parse(entry); return err == nil && s.namesOpeningTag() }) {
+		version += patternVersion
 	}
 	return version
 }

@@ -104,6 +104,19 @@ func TestJSONRewardIgnoresOpenThinkBlock(t *testing.T) {
 	}
 }
 
+func TestPatternSeesThinkTagOfPrompt(t *testing.T) {
+	const prompt = "<|im_start|>assistant\n"
+	batch := []Completion{
+		{Rendered: prompt + "<think>\n", Text: "hm</think>1"},
+		{Rendered: prompt + "<think>\n", Text: "hm"},
+		{Rendered: prompt, Text: "hm</think>1"},
+		{Rendered: prompt, Text: "<think>hm</think>1"},
+	}
+	if got, want := scoresOf(t, open(t, Options{}, `pattern:(?s)^<think>.*</think>\d`), 0, batch), "[[1 0 0 1]]"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 func TestMissingPython(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("PATH", "")

@@ -133,6 +133,16 @@ func (c *Chat) AddTurn(ids []int32) (calls []score.ToolCall, malformed bool) {
 	return slices.Clone(turn.Calls), !ok || len(turn.Calls) == 0 && endsInReasoning(c.decode(ids), c.inReasoning)
 }
 
+// EndsWithCalls reports whether the last sampled turn has calls.
+func (c *Chat) EndsWithCalls() bool {
+	for _, m := range slices.Backward(c.messages) {
+		if m.Role == chat.Assistant {
+			return m.Calls() != ""
+		}
+	}
+	return false
+}
+
 func (c *Chat) appendTurn(turn score.Turn) {
 	m := chat.Message{Role: chat.Assistant, Content: turn.Content}
 	if turn.Reasoning != "" {

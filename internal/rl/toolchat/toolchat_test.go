@@ -137,7 +137,7 @@ func TestAddTurn(t *testing.T) {
 		for _, call := range calls {
 			arguments = append(arguments, call.Arguments)
 		}
-		if !slices.Equal(arguments, c.arguments) || malformed != c.bad ||
+		if !slices.Equal(arguments, c.arguments) || malformed != c.bad || chat.EndsWithCalls() != (c.arguments != nil) ||
 			c.message != "" && chat.Completion() != `[{"role":"assistant","content":`+c.message+`}]` {
 			t.Errorf("%s: calls %q, malformed %v, completion %s", name, calls, malformed, chat.Completion())
 		}
