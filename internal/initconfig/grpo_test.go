@@ -79,7 +79,8 @@ func TestGRPOAnswerMarkerAndCompletionLength(t *testing.T) {
 		plain, instructs                     bool
 	}{
 		"numbers":        {row: sumRow, marker: score.LastNumber},
-		"mostly numbers": {row: sumRow, last: `{"question": "When?", "answer": "Monday"}`, marker: score.LastNumber},
+		"mostly numbers": {row: sumRow, last: `{"question": "When?", "answer": "Monday"}`, marker: score.Boxed, instructs: true},
+		"own system":     {row: sumRow, last: `{"question": "When?", "answer": "Monday"}`, set: "data.system=Add.", marker: score.LastNumber},
 		"GSM8K":          {row: `{"question": "%d?", "answer": "First add the two numbers.\n#### 1,200"}`, marker: score.LastNumber},
 		"result line":    {row: `{"question": "%d?", "answer": "First add the two numbers.\nThe answer is: 12"}`, marker: score.LastNumber},
 		"fractions":      {row: `{"question": "%d?", "answer": "\\frac12"}`, marker: score.Boxed, instructs: true},
@@ -101,7 +102,7 @@ func TestGRPOAnswerMarkerAndCompletionLength(t *testing.T) {
 		"solutions":      {row: `{"problem": "%d?", "solution": "So it is \\boxed{x}"}`, marker: score.Boxed, instructs: true},
 		"plain formulas": {row: `{"problem": "%d?", "answer": "x^2"}`, set: "data.template.chat=false", marker: score.Boxed, plain: true, note: `do not ask for \boxed`},
 		"text":           {row: `{"prompt": "%d?", "answer": "Rome"}`, length: directLength, note: `exact text, such as "Rome"`},
-		"list":           {row: `{"prompt": "%d?", "answer": ["Rome", "Roma"]}`, length: directLength, note: aliasesKey},
+		"list":           {row: `{"prompt": "List %d.", "answer": ["Rome", "Roma"]}`, length: directLength, note: aliasesKey},
 		"rendered":       {row: `{"prompt": "<|im_start|>%d?", "answer": {"a": 1}}`, length: directLength, plain: true},
 		"own pattern":    {row: sumRow, set: answerPatternKey + "==(.+)", pattern: "=(.+)"},
 		"thinking":       {row: sumRow, model: "thinker", set: "data.sequence_length=4096", marker: score.LastNumber, length: thinkingLength},
@@ -128,6 +129,31 @@ func TestGRPORejectsObjectsThatNoPromptAsksFor(t *testing.T) {
 	_, _, err := initGRPO(t, rows, Options{Rewards: []string{"answer"}})
 	if err == nil || !strings.Contains(err.Error(), "--answer-column reward_model.ground_truth.NAME") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestGRPORejectsListsThatNoPromptAsksFor(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	rows := repeatRow(`{"question": "Who is %d?", "answer": ["Bob", "Robert"]}`, 20)
+	_, _, err := initGRPO(t, rows, Options{Rewards: []string{"answer"}})
+	for _, remedy := range []string{aliasesKey + "=true", aliasesKey + "=false"} {
+		if err == nil || !strings.Contains(err.Error(), remedy) {
+			t.Errorf("got %v, want %s", err, remedy)
+		}
+		_, _, err := initGRPO(t, rows, Options{Rewards: []string{"answer"}, Set: []string{remedy}})
+		must(t, err)
+	}
+}
+
+func TestGRPOPromptHasTheBodyOfItsQuestion(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	rows := repeatRow(`{"body": "A farmer sells two of the %d figs that she picked on Monday.", "question": "How many did she sell?", "answer": 2}`, 20)
+	cfg, _, err := initGRPO(t, rows, Options{Rewards: []string{"answer"}})
+	must(t, err)
+	if prompt := cfg.Data.Template.Prompt; !strings.Contains(prompt, "body") {
+		t.Errorf("the prompt is %q", prompt)
 	}
 }
 

@@ -111,6 +111,8 @@ type Replies struct {
 	Answers    string `json:"answers,omitempty"`     // record.Serving.Answers; empty for free text
 	ThinkTags  string `json:"think_tags,omitempty"`  // record.Serving.ThinkTags
 	CallsTools bool   `json:"calls_tools,omitempty"` // in any stage
+	// ReplyMarker is the score.Marker with which nearly all supervised replies marked their answer. A GRPO stage looks for it.
+	ReplyMarker string `json:"reply_marker,omitempty"`
 }
 
 // Scoring is how the run found and compared answers, so that eval scores a copy of the model in the same way.

@@ -14,10 +14,10 @@ var (
 	layoutAnswers = answersOfLayouts()
 	questionNames = slices.Concat(layoutPrompts, strings.Fields("query stem"))
 	// contextNames hold what a question is about, so a job that leaves them out is wrong.
-	contextNames = strings.Fields("context passage paragraph article story document background input")
+	contextNames = strings.Fields("context passage paragraph article story document background input body schema table")
 	// inputNames may also be something else, such as a copy of the whole example.
 	inputNames = slices.Concat(contextNames,
-		strings.Fields("history text body premise hypothesis sentence dialogue table schema hint review content"))
+		strings.Fields("history text premise hypothesis sentence dialogue hint review content"))
 	optionsNames = strings.Fields("option choice ending candidate alternative")
 	labelNames   = strings.Fields("label_text label_name label gold_label sentiment intent class")
 	replyNames   = strings.Fields(`final_answer short_answer answer ground_truth expected_answer completion output

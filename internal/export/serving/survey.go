@@ -103,12 +103,31 @@ func Inherit(s *record.Serving, d *data.Data, episodes bool, earlier trained.Rep
 	}
 	if d.Prompts != nil { // GRPO's answers are no whole replies
 		s.ThinkTags = cmp.Or(s.ThinkTags, earlier.ThinkTags)
+		own.ReplyMarker = earlier.ReplyMarker
+	} else {
+		own.ReplyMarker = string(sharedMarker(sampleOf(d)))
 	}
 	own.ThinkTags = s.ThinkTags
 	if earlier.CallsTools && !episodes { // the flags of episodes follow what those sent
 		s.ToolFormat = ToolFormat(templateOf(d))
 	}
 	return own
+}
+
+// sharedMarker returns the marker that over nine in ten replies have, or "".
+func sharedMarker(sample []Exchange) score.Marker {
+	for _, marker := range []score.Marker{score.Tags, score.Boxed} {
+		marked := 0
+		for _, x := range sample {
+			if _, found := marker.Find(x.Reply, false); found {
+				marked++
+			}
+		}
+		if 10*marked > 9*len(sample) {
+			return marker
+		}
+	}
+	return ""
 }
 
 // templateOf returns the chat template that rendered d, or nil.

@@ -13,14 +13,16 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/eval/score"
 	"github.com/gofsdp/gofsdp/internal/eval/task"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 const (
 	answerMarkerKey  = "train.task.answer_marker"
 	answerPatternKey = "train.task.answer_pattern"
 	aliasesKey       = "train.task.aliases"
-	// minNumericShare of the answers must be numbers for last_number.
-	minNumericShare = 0.9
+	// minNumericShare of the answers must be numbers for last_number. The other rows earn nothing without a box,
+	// so below nearlyAllShare, data.system asks for one if it can.
+	minNumericShare, nearlyAllShare = 0.9, 0.99
 )
 
 // markerForm is how prompts ask for a marker.
@@ -135,6 +137,10 @@ func (c *Chooser) chooseMarker(prompts []*data.Prompt) error {
 	} else if c.followRequest(answered) {
 		return nil
 	}
+	if earlier, _ := trained.ReadRecord(c.Model.Local); earlier.ReplyMarker != "" {
+		c.set(answerMarkerKey, earlier.ReplyMarker, "the model was trained to mark its answers so")
+		return nil
+	}
 	numbers, formulas := 0, 0
 	letters := len(slices.DeleteFunc(slices.Clone(answers), func(answer string) bool { return !score.IsLetter(answer) }))
 	if 2*letters > len(answers) {
@@ -154,7 +160,7 @@ func (c *Chooser) chooseMarker(prompts []*data.Prompt) error {
 			}
 		}
 	}
-	if float64(numbers) >= minNumericShare*float64(len(answered)) {
+	if share := float64(numbers) / float64(len(answered)); share >= nearlyAllShare || share >= minNumericShare && !c.canRequest(answered) {
 		c.set(answerMarkerKey, score.LastNumber, "%d of %d answers are numbers, so a reply's box or else its last number is compared", numbers, len(answered))
 		return nil
 	}
@@ -171,16 +177,28 @@ func (c *Chooser) chooseMarker(prompts []*data.Prompt) error {
 	return nil
 }
 
-var jsonRequest = lazyregexp.New(`(?i)json|\{\s*["']`)
+var (
+	jsonRequest = lazyregexp.New(`(?i)json|\{\s*["']`)
+	listRequest = lazyregexp.New(`(?i)json|\b(?:list|array)s?\b|\[\s*["']`)
+)
 
 // unwrapAnswers handles the answers that a dataset wraps for its own reward function, and that no reply would equal:
-// lists of one item become aliases, and verl's objects are rejected unless the prompts ask for JSON. Only init does this.
+// lists of one item become aliases, and other lists of texts and verl's objects are rejected unless the prompts ask for them.
+// Only init does this.
 func (c *Chooser) unwrapAnswers(prompts []*data.Prompt) error {
 	if c.omitted != nil || c.fixed[answerPatternKey] {
 		return nil
 	}
 	if !slices.ContainsFunc(prompts, func(p *data.Prompt) bool { return len(score.Items(p.Answer)) != 1 }) {
 		c.set(aliasesKey, true, "each answer is a list of one item, so a reply may give just that")
+	}
+	isUnaskedList := func(p *data.Prompt) bool {
+		return score.Items(p.Answer) != nil && gjson.Get(p.Answer, "0").Type == gjson.String && !listRequest.MatchString(messageText(p))
+	}
+	if !c.fixed[aliasesKey] && !c.cfg.Train.Task.Aliases && most(prompts, isUnaskedList) {
+		return exit.User(fmt.Errorf("--reward answer: the answers are lists, such as %s, but the prompts do not ask for one%s",
+			text.Safef("%.60s", prompts[0].Answer), text.Remedies("if each item is a right answer, add --set "+aliasesKey+"=true",
+				"if a reply must be the whole list in JSON, add --set "+aliasesKey+"=false")))
 	}
 	isUnasked := func(p *data.Prompt) bool {
 		isObject := gjson.Get(p.Row, "reward_model.ground_truth").IsObject() && strings.HasPrefix(p.Answer, "{")
@@ -214,10 +232,15 @@ func (c *Chooser) requestFixedMarker(prompts []*data.Prompt) {
 	}
 }
 
+// canRequest reports whether data.system is open, and would reach the prompts.
+func (c *Chooser) canRequest(prompts []*data.Prompt) bool {
+	hasSystem := func(p *data.Prompt) bool { return gjson.Get(p.Input, "0.role").Str == "system" }
+	return c.chooses("data.system") && !slices.ContainsFunc(prompts, func(p *data.Prompt) bool { return !p.Chat }) && !most(prompts, hasSystem)
+}
+
 // requestMarker sets a marker that the prompts do not ask for, and asks for it where data.system can.
 func (c *Chooser) requestMarker(f markerForm, prompts []*data.Prompt) {
-	hasSystem := func(p *data.Prompt) bool { return gjson.Get(p.Input, "0.role").Str == "system" }
-	if c.chooses("data.system") && !slices.ContainsFunc(prompts, func(p *data.Prompt) bool { return !p.Chat }) && !most(prompts, hasSystem) {
+	if c.canRequest(prompts) {
 		c.set("data.system", f.instruction, "tells the model how to mark its answer; use it with the trained model too")
 		c.set(answerMarkerKey, f.marker, "data.system asks for %s", f.name)
 		return
