@@ -224,7 +224,7 @@ type taskIndex struct {
 type taskRow struct {
 	where    string
 	contents []content // the row is trained on if any of them is
-	variant  promptVariant
+	evaluatedRow
 }
 
 func (x taskIndex) contents() (all []content) {
@@ -273,7 +273,8 @@ func indexTask(ctx context.Context, s Settings, task TaskRows, t *tokenizer.Toke
 		if d.Kind == rowdecode.PlainText || len(x.rows) == maxTaskRows {
 			return errStop
 		}
-		numbers[d.Row.Where()], x.rows = len(x.rows), append(x.rows, taskRow{where: d.Row.Where(), variant: prompts.identify(d).variant})
+		numbers[d.Row.Where()] = len(x.rows)
+		x.rows = append(x.rows, taskRow{where: d.Row.Where(), evaluatedRow: evaluatedRow{prompts.identify(d).variant, d.copyRow()}})
 		add(d)
 		return nil
 	})

@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/unicode15"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/history"
+	"github.com/gofsdp/gofsdp/internal/data/nearcopy"
 	"github.com/gofsdp/gofsdp/internal/data/pack"
 	"github.com/gofsdp/gofsdp/internal/data/promptfile"
 	"github.com/gofsdp/gofsdp/internal/data/splitmix"
@@ -39,6 +40,7 @@ type promptSet struct {
 
 	heldOutWords map[*Prompt]uint64 // promptRow.words, which outlasts rows
 	trained      history.Set
+	copies       nearcopy.Index
 }
 
 type promptRow struct {
@@ -106,7 +108,7 @@ func (c cache) preparePrompts(ctx context.Context, docs *corpus, t *tokenizer.To
 	r.dropHeldOutCopies(d)
 	d.findings.Excluded, d.findings.Rows = r.split.excluded.rows, r.scanned.Account
 	d.findings.Seen, d.findings.history = r.split.seen, r.trained.Encode()
-	d.findings.TaskVariants = r.split.findVariants(&r.trained, r.task.variants())
+	d.findings.TaskVariants = r.split.findVariants(&r.trained, &r.copies, r.task.variants())
 	d.Stats.Cached, d.Stats.ScanTime = cached, time.Since(began)
 	return d, nil
 }
@@ -376,6 +378,9 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 		if r.known == nil && repeats[row.trained] < 2 {
 			addToHistory(&r.trained, decodeContents(row.trained))
 		}
+		if r.known == nil && !r.copies.IsFull() {
+			r.copies.Add(row.copyRow())
+		}
 		copies := 1
 		if source := row.file.Source; source >= 0 {
 			copies = max(r.settings.Sources[source].Repeat, 1)
@@ -406,11 +411,11 @@ func (r *promptSet) splitPrompts() (*Prompts, error) {
 
 // unseenPrompts returns the held-out rows that are neither in the model's history nor variants of r.trained.
 func (r *promptSet) unseenPrompts(held []promptRow) (unseen []*Prompt) {
-	variants := make([]promptVariant, len(held))
+	variants := make([]evaluatedRow, len(held))
 	for i, row := range held {
-		variants[i] = decodeContents(row.variant)
+		variants[i] = evaluatedRow{decodeContents(row.variant), row.copyRow()}
 	}
-	if keys := r.split.findVariants(&r.trained, variants); keys != nil {
+	if keys := r.split.findVariants(&r.trained, &r.copies, variants); keys != nil {
 		r.split.excludeVariants(keys)
 	}
 	r.heldOutWords = map[*Prompt]uint64{}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/history"
+	"github.com/gofsdp/gofsdp/internal/data/nearcopy"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
 )
 
@@ -17,7 +18,7 @@ import (
 var ErrAllSeen = errors.New("the model was trained on the prompts of all rows")
 
 // SeenReason says why a run does not score the rows of SeenRows.
-const SeenReason = "this or an earlier stage trains on their prompts, ignoring case, closing punctuation and shared instructions"
+const SeenReason = "this or an earlier stage trains on their prompts, or on variants such as augmented copies"
 
 // SeenRows counts the evaluated rows whose prompt is in a model's history.
 type SeenRows struct {
@@ -103,7 +104,8 @@ func addToHistory(h *history.Set, contents []content) {
 type historyAudit struct {
 	split   *split
 	set     history.Set
-	heldOut []promptVariant
+	copies  nearcopy.Index
+	heldOut []evaluatedRow
 	texts   map[uint64][]uint64 // the passages of each validation text, by the key of its words
 }
 
@@ -112,22 +114,29 @@ func (a *historyAudit) add(d placed) {
 		trained, _ := d.historyContents()
 		addToHistory(&a.set, trained)
 		a.set.Add(d.passages...)
+		if d.prompt.variant != nil && !a.copies.IsFull() {
+			a.copies.Add(d.copyRow())
+		}
 	} else if d.held && d.file.validation && d.passages != nil {
 		a.texts[content{words: d.words}.key(0)] = d.passages
 	} else if d.held && d.prompt.variant != nil {
-		a.heldOut = append(a.heldOut, d.prompt.variant)
+		row := evaluatedRow{variant: d.prompt.variant}
+		if len(a.heldOut) < maxComparedRows {
+			row.text = d.copyRow()
+		}
+		a.heldOut = append(a.heldOut, row)
 	}
 }
 
 func (a *historyAudit) finish(r *scanResult) {
 	r.History = a.set.Encode()
-	r.heldOutVariants = a.split.findVariants(&a.set, a.heldOut)
+	r.heldOutVariants = a.split.findVariants(&a.set, &a.copies, a.heldOut)
 	for key, passages := range a.texts { // a leakAudit finds the exact repeats
 		if !a.split.corpus.settings.hasStoredSplit() && !a.set.Has(key) && a.set.HasMost(passages) {
 			r.heldOutVariants = append(r.heldOutVariants, key)
 		}
 	}
-	r.TaskVariants = a.split.findVariants(&a.set, a.split.corpus.task.variants())
+	r.TaskVariants = a.split.findVariants(&a.set, &a.copies, a.split.corpus.task.variants())
 }
 
 // History returns the prompts of the training split. It is nil for random data, and for data from an index.

@@ -1,20 +1,54 @@
 package data
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/history"
+	"github.com/gofsdp/gofsdp/internal/data/nearcopy"
+	"github.com/gofsdp/gofsdp/internal/data/promptfile"
 )
 
 // A variant is an evaluated row whose request the same run trains in another form: in another case, with other closing
-// punctuation, under another instruction, or as a later turn of a chat. The split does not keep such rows together, so they
-// are not scored, as if an earlier stage had trained them. A leakAudit finds the exact repeats.
+// punctuation, under another instruction, as a later turn of a chat, or as an augmented copy. The split does not keep such
+// rows together, so they are not scored, as if an earlier stage had trained them. A leakAudit finds the exact repeats.
 
 // promptVariant has a row's exact question, and then the forms of its request by which a history finds it.
 // It is nil for a row that no single request identifies.
 type promptVariant []content
+
+// evaluatedRow is what findVariants compares with the training split.
+type evaluatedRow struct {
+	variant promptVariant
+	text    nearcopy.Row
+}
+
+// maxComparedRows bounds the held-out rows whose words are kept to find augmented copies.
+const maxComparedRows = 1 << 16
+
+// copyRow returns the first request and answer of a row without images.
+func (d *document) copyRow() nearcopy.Row {
+	d = d.asChat()
+	requests, answer := d.requests(), d.Text
+	if len(requests) == 0 || d.images != nil {
+		return nearcopy.Row{}
+	}
+	if i := slices.IndexFunc(d.Chat.Messages, func(m chat.Message) bool { return m.Role == chat.Assistant && !m.NoLoss }); i >= 0 {
+		answer = d.Chat.Messages[i].Content
+	}
+	return nearcopy.NewRow(requests[0], answer)
+}
+
+func (row promptRow) copyRow() nearcopy.Row {
+	if row.Images != nil {
+		return nearcopy.Row{}
+	}
+	promptfile.Touch(row.Row)
+	return nearcopy.NewRow(cmp.Or(row.UserText, row.Question.Prompt), row.Answer)
+}
 
 func trimClosingPunctuation(request string) string {
 	return strings.TrimRight(request, ".?!…。？！؟। \t\r\n")
@@ -22,17 +56,29 @@ func trimClosingPunctuation(request string) string {
 
 // findVariants returns the history keys that identify the variants among the evaluated rows. A stored split has none,
 // so that its run resumes with the same rows. With an environment, equal prompts are different tasks.
-func (s *split) findVariants(trained *history.Set, evaluated []promptVariant) (keys []uint64) {
+func (s *split) findVariants(trained *history.Set, texts *nearcopy.Index, evaluated []evaluatedRow) (keys []uint64) {
 	if settings := s.corpus.settings; settings.hasStoredSplit() || settings.Environment {
 		return nil
 	}
-	for _, v := range evaluated {
+	var questions []content
+	var candidates []nearcopy.Row
+	for _, row := range evaluated {
+		v := row.variant
 		if v == nil || trained.Has(v[0].key(v[0].system)) {
 			continue
 		}
 		if i := slices.IndexFunc(v[1:], func(request content) bool { return trained.Has(request.key(0)) }); i >= 0 {
 			keys = append(keys, v[1+i].key(0))
 		}
+		if !row.text.IsZero() {
+			questions, candidates = append(questions, v[0]), append(candidates, row.text)
+		}
+	}
+	if !s.corpus.enforces(AllowLeakedRows) {
+		return keys
+	}
+	for _, i := range texts.Copies(candidates) {
+		keys = append(keys, questions[i].key(questions[i].system))
 	}
 	return keys
 }
@@ -62,9 +108,9 @@ func (s *split) keepsSeen() bool {
 	return s.holdsOutAll() && filter != nil && filter.Keep
 }
 
-func (x taskIndex) variants() (all []promptVariant) {
+func (x taskIndex) variants() (all []evaluatedRow) {
 	for _, row := range x.rows {
-		all = append(all, row.variant)
+		all = append(all, row.evaluatedRow)
 	}
 	return all
 }

@@ -2,6 +2,7 @@ package data
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -156,5 +157,62 @@ func TestShortOpeningsTellRequestsApart(t *testing.T) {
 	trained := f.inputs(turn{}, "jump 7 times around the lot")
 	if slices.ContainsFunc(f.inputs(turn{}, "walk 7 times around the lot"), func(c content) bool { return slices.Contains(trained, c) }) {
 		t.Errorf("the frames %q make different requests equal", f.before)
+	}
+}
+
+// augmentedRows returns five rows for each of 60 random sentences. Each has one word replaced, and two swapped.
+func augmentedRows(answer func(sentence, copy int) int) string {
+	random := rand.New(rand.NewPCG(1, 2))
+	var content strings.Builder
+	for i := range 60 {
+		sentence := random.Perm(200)[:10]
+		for n := range 5 {
+			words, a, b := slices.Clone(sentence), random.IntN(10), random.IntN(10)
+			words[a], words[b] = words[b], words[a]
+			words[random.IntN(10)] = random.IntN(200)
+			fmt.Fprintf(&content, `{"prompt": "Name the class of %v", "completion": "%d", "answer": "%[2]d"}`+"\n", words, answer(i, n))
+		}
+	}
+	return content.String()
+}
+
+func TestAugmentedCopiesAreNotEvaluated(t *testing.T) {
+	o := Options{Tokenizer: baseTokenizer(t, chatMLTemplate)}
+	for name, c := range map[string]struct {
+		answer   func(sentence, copy int) int
+		allow    []string
+		isScored bool
+	}{
+		"copies":         {func(sentence, _ int) int { return sentence % 3 }, nil, false},
+		"allowed copies": {func(sentence, _ int) int { return sentence % 3 }, []string{AllowLeakedRows}, true},
+		"minimal pairs":  {func(_, n int) int { return n % 3 }, nil, true},
+	} {
+		s := rowSettings(t, "a.jsonl", augmentedRows(c.answer))
+		s.Holdout, s.SequenceLength, s.Allow = 0.1, 256, c.allow
+		for objective, s := range map[string]Settings{"sft": s, "grpo": s.ForPrompts(8, "")} {
+			if d, _ := openLogged(t, s, o); d.Rows().HeldOut > 0 != c.isScored || d.Seen().Seen > 0 == c.isScored {
+				t.Errorf("%s, %s: got %+v", name, objective, d.Rows())
+			}
+		}
+	}
+}
+
+func TestAugmentedCopiesInATaskAreVariants(t *testing.T) {
+	lines := slices.Collect(strings.Lines(augmentedRows(func(sentence, _ int) int { return sentence % 3 })))
+	task := slices.Clone(lines[200:]) // of sentences that are not trained
+	var trained []string
+	for i, line := range lines[:200] {
+		if i%5 == 0 {
+			task = append(task, line)
+		} else {
+			trained = append(trained, line)
+		}
+	}
+	s := rowSettings(t, "a.jsonl", strings.Join(trained, ""))
+	s.Holdout, s.SequenceLength = 0, 256
+	o := Options{Tokenizer: baseTokenizer(t, chatMLTemplate)}
+	o.Task.Path = rowSettings(t, "task.jsonl", strings.Join(task, "")).Path
+	if d, _ := openLogged(t, s, o); len(d.TaskVariants()) < 40 || len(d.TaskVariants()) > 45 {
+		t.Errorf("%d task rows are variants, want the 40 copies and few others", len(d.TaskVariants()))
 	}
 }
