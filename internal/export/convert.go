@@ -8,8 +8,10 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/hf"
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
+	"github.com/gofsdp/gofsdp/internal/fetch"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
+	"github.com/gofsdp/gofsdp/internal/storage/hub"
 	"github.com/gofsdp/gofsdp/model"
 )
 
@@ -17,6 +19,9 @@ import (
 func convertModel(ctx context.Context, dir, out string, o Options) error {
 	if o.AdapterOnly || o.Base != "" {
 		return fmt.Errorf("%s is a whole model; leave out --adapter and --base", dir)
+	}
+	if err := fetch.CheckUnused(dir+"/", hub.Options{Log: o.Log}); err != nil {
+		return err
 	}
 	dtype, err := o.weightType(hfcache.BFloat16)
 	if err != nil {

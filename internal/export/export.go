@@ -161,6 +161,9 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	case err != nil:
 		return "", err
 	case o.AdapterOnly:
+		if err := verifyLocalBase(ctx, folder, o.Base); err != nil {
+			return "", err
+		}
 		x.Model.Extra = card(x.Model)
 		err := x.AddProcessorFiles(func() (string, error) {
 			src, err := resolveBase(ctx, folder, hub.Options{Log: o.Log})
@@ -322,6 +325,24 @@ func resolveBase(ctx context.Context, f *peft.Folder, o hub.Options) (src model.
 		return src, f.BaseError(err)
 	}
 	return src, nil
+}
+
+// verifyLocalBase rejects a --base with other weights than the adapter was trained on, because PEFT and servers would
+// load it unchecked. It downloads nothing.
+func verifyLocalBase(ctx context.Context, f *peft.Folder, dir string) error {
+	if hasWeights, _ := hfcache.CheckWeights(dir); dir == "" || !hasWeights {
+		return nil
+	}
+	src, err := f.ResolveBase()
+	if err != nil {
+		return err
+	}
+	weights, err := hf.OpenWeights(src.Dir, src.Config)
+	if err != nil {
+		return err
+	}
+	defer weights.Close()
+	return f.VerifyBase(ctx, src.Dir, weights)
 }
 
 // writeAdapter writes x in PEFT's format. a is nil if x is from a checkpoint.

@@ -34,7 +34,7 @@ func Base(ctx context.Context, f *peft.Folder, cacheDir string, o hub.Options) (
 	if name, err = modelFiles(ctx, name, cacheDir, o); err != nil {
 		return "", f.BaseError(err)
 	}
-	if err := checkUnused(name, o); err != nil {
+	if err := CheckUnused(name, o); err != nil {
 		return "", err
 	}
 	if warning := f.Warning(); warning != "" && o.Log != nil && !o.NoFileNotes {
@@ -48,7 +48,7 @@ func Base(ctx context.Context, f *peft.Folder, cacheDir string, o hub.Options) (
 func withBase(ctx context.Context, name, chosen, cacheDir string, o hub.Options) (string, error) {
 	dir := peft.Find(hfcache.AtRevision(name, o.Revision))
 	if dir == "" {
-		return name, checkUnused(name, o)
+		return name, CheckUnused(name, o)
 	}
 	f, err := peft.OpenFolder(dir)
 	if err != nil {

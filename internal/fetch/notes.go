@@ -18,9 +18,9 @@ import (
 // verlAdapterDir is where verl's merger puts the tuning, beside the unchanged base.
 const verlAdapterDir = "lora_adapter"
 
-// checkUnused rejects a model whose directory has an adapter that would not be applied, and notes what
+// CheckUnused rejects a model whose directory has an adapter that would not be applied, and notes what
 // else no command uses. name is the model's local name.
-func checkUnused(name string, o hub.Options) error {
+func CheckUnused(name string, o hub.Options) error {
 	src, err := model.Resolve(hfcache.AtRevision(name, o.Revision))
 	if err != nil || src.Dir == "" {
 		return nil // the caller resolves it too, and reports the error

@@ -158,6 +158,7 @@ func (m *InitialModel) identity() peft.Base {
 	}
 	b := peft.BaseOf(src)
 	b.Digest, b.VisionDigest = m.baseDigest, m.visionDigest
+	b.RopeTheta = m.Config.RopeTheta
 	if m.Config.Vocab > m.base.Config.Vocab {
 		b.Vocab = m.Config.Vocab
 	}

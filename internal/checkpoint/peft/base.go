@@ -44,6 +44,7 @@ type Base struct {
 	Revision     string  `json:"-"`                        // of a Hub model
 	Digest       string  `json:"weights_digest,omitempty"` // from hf.Weights.Digest
 	VisionDigest string  `json:"vision_digest,omitempty"`  // from hf.Weights.VisionDigest; empty up to v0.12
+	RopeTheta    float64 `json:"rope_theta,omitempty"`     // no digest covers it; 0 in older adapters
 	Quantization string  `json:"quantization,omitempty"`
 	Seed         *uint64 `json:"random_seed,omitempty"`        // set if the weights were randomly initialized
 	Vocab        int     `json:"resized_vocab_size,omitempty"` // set if training grew the base's tables to this many rows

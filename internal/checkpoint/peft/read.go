@@ -93,6 +93,7 @@ func OpenFolder(dir string) (*Folder, error) {
 	}
 	if f.Base.Name != c.base { // the user has chosen another base
 		f.Base.Digest, f.Base.VisionDigest, f.Base.Seed = "", "", nil
+		f.Base.RopeTheta = 0
 	}
 	f.Base.Name, f.Base.Revision = c.base, c.revision
 	f.useUnquantizedBase()
@@ -160,6 +161,10 @@ func (a *Adapter) Model(base model.Source) model.Source {
 // Open checks the folder's tensors against the architecture of base.
 func (f *Folder) Open(base model.Source) (*Adapter, error) {
 	cfg := base.Config
+	if trained := f.Base.RopeTheta; trained != 0 && trained != cfg.RopeTheta {
+		return nil, fmt.Errorf("the base %s has a rope_theta of %.0f, but the adapter %s was trained with %.0f; restore it, or remove rope_theta from the adapter's %s",
+			base.Dir, cfg.RopeTheta, f.Dir, trained, hfcache.AdapterBaseFile)
+	}
 	file, err := f.openWeights()
 	if err != nil {
 		return nil, err
