@@ -17,6 +17,8 @@ type Serving struct {
 	// ThinkTags is set if the replies begin with a think block: "tokens" if the tokenizer has its tags, or else "text".
 	ThinkTags string `json:"think_tags,omitempty"`
 	NoAnswers bool   `json:"no_answers,omitempty"` // the rows are prompts that only rewards can score
+	// OutOfTurn is set if over a tenth of the chats have roles that do not alternate, such as a later system message.
+	OutOfTurn bool `json:"out_of_turn,omitempty"`
 	// SpecialTokens is set if the answers have tokens that servers take for special, such as <|box_start|>, and must keep.
 	SpecialTokens bool `json:"special_tokens,omitempty"`
 	// StopTokens are those that end the replies, separated by spaces. They are set with SpecialTokens, after v0.11,

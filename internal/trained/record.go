@@ -1,6 +1,7 @@
 package trained
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -55,6 +56,8 @@ type Record struct {
 	Variables string `json:"variables,omitempty"`
 	// Prompts has their text. Only gofsdp checkpoint export --with-prompts sets it.
 	Prompts *Prompts `json:"prompts,omitempty"`
+	// Context is the longest data.sequence_length of any stage, if that exceeds DefaultContext.
+	Context int `json:"context,omitempty"`
 	// HiddenTokens is set if the model writes tokens that servers drop from replies. StopTokens end its replies.
 	// Both cover all stages of its training.
 	HiddenTokens bool     `json:"hidden_tokens,omitempty"`
@@ -65,6 +68,16 @@ type Record struct {
 	// Thinking is the mode of most rows, or "".
 	Thinking chat.Thinking `json:"-"`
 }
+
+const (
+	// DefaultContext is the smallest default context of a server. Ollama truncates prompts beyond it.
+	DefaultContext = 4096
+	// DefaultReplyTokens is the limit in the example requests of a model with short replies.
+	DefaultReplyTokens = 256
+)
+
+// ReplyLimit returns the number of new tokens that an example request allows.
+func (r Record) ReplyLimit() int { return cmp.Or(r.CompletionLength, r.MaxTokens, DefaultReplyTokens) }
 
 // keepsPromptsPlain reports whether ordinary prompts were trained without the chat template.
 func (r Record) keepsPromptsPlain() bool { return r.Plain && !r.Formatted }
@@ -111,6 +124,8 @@ type Replies struct {
 	Answers    string `json:"answers,omitempty"`     // record.Serving.Answers; empty for free text
 	ThinkTags  string `json:"think_tags,omitempty"`  // record.Serving.ThinkTags
 	CallsTools bool   `json:"calls_tools,omitempty"` // in any stage
+	// MaxTokens leaves room for the replies of any stage. It is 0 if DefaultReplyTokens does.
+	MaxTokens int `json:"max_reply_tokens,omitempty"`
 	// ReplyMarker is the score.Marker with which nearly all supervised replies marked their answer. A GRPO stage looks for it.
 	ReplyMarker string `json:"reply_marker,omitempty"`
 }

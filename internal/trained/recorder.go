@@ -49,6 +49,9 @@ func NewRecorder(ctx context.Context, run *train.Run, base Model) *Recorder {
 	r.Videos, _ = imagefeed.VideoLimits(d.Images)
 	earlier, _ := ReadRecord(d.Tokenizer.Dir())
 	r.Replies = earlier.Replies
+	if longest := max(earlier.Context, run.Work.Data.SequenceLength); longest > DefaultContext {
+		r.Context = longest
+	}
 	r.InstructsOnce = earlier.InstructsOnce && r.HasInstruction
 	if later := d.Requests().LaterMessage; later != "" && r.HasInstruction {
 		r.InstructsOnce = cmp.Or(instruction, sharedInstruction(run.Work.Data)).Apply(later) != later

@@ -23,6 +23,7 @@ const (
 // RequestSummary describes a sample of the rows.
 type RequestSummary struct {
 	Rows, RowsWithTools int
+	RowsOutOfTurn       int    // whose roles do not alternate, at any point of the chat
 	System              string // of nearly all rows, or ""
 	Variables           string // the chat_template_kwargs of nearly all rows, as a JSON object, or ""
 	Example             string // the body of a request for one typical row, or "" if all are too large
@@ -45,6 +46,7 @@ type sampledRow struct {
 	firstMessage      string // of the user; empty if it has media
 	laterMessage      string
 	hasTools          bool
+	outOfTurn         bool
 }
 
 func (r sampledRow) size() int { return len(r.prompt) + len(r.conversation) }
@@ -86,8 +88,13 @@ func (s *RequestSampler) AddChat(c Conversation, reply int) {
 
 func sampleChat(c Conversation, reply int) sampledRow {
 	users := slices.DeleteFunc(slices.Clone(c.Messages), func(m Message) bool { return m.Role != User })
+	var roles []string
+	for _, m := range c.Messages {
+		roles = append(roles, m.Role)
+	}
 	c.Messages = c.Messages[:reply+1]
 	r := sampledRow{conversation: bounded(c.WithStubReply().Encode()), variables: bounded(c.VariablesJSON()), hasTools: c.ListsTools()}
+	r.outOfTurn = !RolesAlternate(roles)
 	if first := c.Messages[0]; first.Role == System {
 		r.system = bounded(first.Text())
 	}
@@ -98,6 +105,19 @@ func sampleChat(c Conversation, reply int) sampledRow {
 		r.laterMessage = bounded(users[1].Text())
 	}
 	return r
+}
+
+// RolesAlternate reports whether the user and the assistant take turns, after any system message at the start.
+func RolesAlternate(roles []string) bool {
+	if len(roles) > 0 && roles[0] == System {
+		roles = roles[1:]
+	}
+	for i, role := range roles {
+		if role != []string{User, Assistant}[i%2] {
+			return false
+		}
+	}
+	return true
 }
 
 // Rows returns the number of rows that were added.
@@ -139,6 +159,9 @@ func (s *RequestSampler) Summarize(t *Template, style Style) RequestSummary {
 		summary.LaterMessage = cmp.Or(summary.LaterMessage, r.laterMessage)
 		if r.hasTools {
 			summary.RowsWithTools++
+		}
+		if r.outOfTurn {
+			summary.RowsOutOfTurn++
 		}
 	}
 	summary.System = s.shared(systems)

@@ -141,7 +141,7 @@ func (c card) serving() (s string) {
 		}
 		s = fmt.Sprintf("\n\nIt was trained on images of %s tokens each, and the processor files here have that limit. "+
 			"llama.cpp needs the encoder in a second file (`--mmproj`), and `%s`.", size, flags)
-		if c.kind == Adapter && !c.layout.TrainedVision && c.adapter.VLLMObstacle() == "" {
+		if c.kind == Adapter && !c.layout.TrainedVision && !c.quantizedBase && c.adapter.VLLMObstacle() == "" {
 			s += " vLLM uses the base's limit: pass `--mm-processor-kwargs` with the `size` in these files."
 		}
 	}

@@ -67,7 +67,7 @@ func (c card) example() string {
 	if c.kind == Adapter && c.quantizedBase { // bitsandbytes uses a GPU if there is one
 		lines = append(lines, "inputs = inputs.to(model.device)")
 	}
-	options := "max_new_tokens=256, do_sample=False, repetition_penalty=1.0"
+	options := fmt.Sprintf("max_new_tokens=%d, do_sample=False, repetition_penalty=1.0", c.ReplyLimit())
 	stops := "[tokenizer.eos_token_id]"
 	if len(c.StopTokens) > 0 && !slices.ContainsFunc(c.StopTokens, func(token string) bool { return !markerToken.MatchString(token) }) {
 		lines = append(lines, "stops = tokenizer.convert_tokens_to_ids("+pythonValue(c.StopTokens)+")")

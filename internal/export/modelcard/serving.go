@@ -93,6 +93,7 @@ var earlierAdapterFlags = lazyregexp.New(`(?m)^- vLLM with the unmerged adapter:
 func (c card) adapterServing() string {
 	a := c.adapter
 	a.Vision = a.Vision || c.layout.TrainedVision
+	a.QuantizedBase = c.quantizedBase
 	const merge = "`gofsdp checkpoint export ADAPTER merged --precision bf16`"
 	switch obstacle := a.VLLMObstacle(); {
 	case a.Experts:

@@ -12,6 +12,7 @@ type Adapter struct {
 	Rank           int
 
 	Vision, Experts, TokenRows, SavedModules, PerModuleSettings bool
+	QuantizedBase                                               bool // it was trained on one in NF4
 	HasTemplateFile, HasGenerationConfig                        bool
 }
 
@@ -47,6 +48,8 @@ func (a Adapter) VLLMObstacle() string {
 		return "vLLM loads adapters of routed experts only for some models"
 	case a.PerModuleSettings:
 		return "vLLM ignores a rank or alpha that differs between modules"
+	case a.QuantizedBase:
+		return "it was trained on a base in NF4, and vLLM would apply it to the unquantized one"
 	case MaxLoRARank(a.Rank) == 0:
 		return "its rank is above vLLM's limit"
 	}

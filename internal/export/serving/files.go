@@ -81,7 +81,8 @@ func readModel(ctx context.Context, dir, export string) (m Model, _ error) {
 	}
 	cfg, rows := *use.Run, use.Record
 	m = Model{
-		Data: rec.Data, Step: rec.ExportedStep, SequenceLength: cfg.Data.SequenceLength, TrainedTokenizer: cfg.Data.Tokenizer == "train",
+		Data: rec.Data, Step: rec.ExportedStep, TrainedTokenizer: cfg.Data.Tokenizer == "train",
+		SequenceLength: max(cfg.Data.SequenceLength, rows.Context), ReplyTokens: rows.ReplyLimit(),
 		PromptFormats: promptFormats(cfg), InstructsOnce: use.InstructsOnce, ImageTokens: use.ImageTokens, Redacted: rec.Redacted,
 	}
 	if cfg.Train.Generates() {
@@ -248,6 +249,7 @@ func readAdapter(dir string, portable bool) (*Adapter, error) {
 		return nil, err
 	}
 	a, has := new(DescribeAdapter(content)), hfcache.In(dir)
+	a.QuantizedBase = f.Base.IsNF4()
 	a.HasTemplateFile, a.HasGenerationConfig = has("chat_template.jinja"), has("generation_config.json")
 	switch base, _, err := f.LocateBase(); {
 	case err != nil || store.IsURI(base): // the merge finds the base, or says what is missing

@@ -9,13 +9,13 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/trained"
 )
 
 const (
-	jinjaOllama   = "0.30.0" // the first version that uses a GGUF file's own template
-	ollamaContext = 4096     // its smallest default, beyond which it truncates prompts
-	chatMLStart   = "<|im_start|>"
-	chatMLEnd     = "<|im_end|>"
+	jinjaOllama = "0.30.0" // the first version that uses a GGUF file's own template
+	chatMLStart = "<|im_start|>"
+	chatMLEnd   = "<|im_end|>"
 )
 
 const (
@@ -70,18 +70,14 @@ func (m Model) continuesPrompt() bool {
 	return !strings.HasSuffix(prompt.Str, end)
 }
 
-// rolesAlternate reports whether the example request has the order of messages that ollamaTemplate translates.
+// rolesAlternate reports whether the chats have the order of messages that ollamaTemplate translates. An older record,
+// and one of episodes, shows that only in its example request.
 func (m Model) rolesAlternate() bool {
-	roles := gjson.Get(m.Data.Serving.Request, "messages.#.role").Array()
-	if len(roles) > 0 && roles[0].Str == chat.System {
-		roles = roles[1:]
+	var roles []string
+	for _, role := range gjson.Get(m.Data.Serving.Request, "messages.#.role").Array() {
+		roles = append(roles, role.Str)
 	}
-	for i, role := range roles {
-		if role.Str != []string{chat.User, chat.Assistant}[i%2] {
-			return false
-		}
-	}
-	return true
+	return !m.Data.Serving.OutOfTurn && chat.RolesAlternate(roles)
 }
 
 func (m Model) modelfile() string {
@@ -108,7 +104,7 @@ func (m Model) modelfile() string {
 	if IsGreedy(m.Data.Serving) {
 		lines = append(lines, "# The OpenAI endpoint ignores PARAMETER temperature, so top_k makes decoding greedy.", "PARAMETER top_k 1")
 	}
-	if m.SequenceLength > ollamaContext {
+	if m.SequenceLength > trained.DefaultContext {
 		lines = append(lines, fmt.Sprint("PARAMETER num_ctx ", m.SequenceLength))
 	}
 	return strings.Join(lines, "\n") + "\n"

@@ -40,7 +40,7 @@ func (m Model) writeRequest(p *page) {
 	case s.System != "":
 		p.paragraph("The model was trained with this system prompt, so send it with every request.")
 	}
-	p.code("python", m.withVideoCode(clientCode(request, s.SpecialTokens, cmp.Or(m.CompletionLength, 256)))...)
+	p.code("python", m.withVideoCode(clientCode(request, s.SpecialTokens, cmp.Or(m.CompletionLength, m.ReplyTokens)))...)
 	if strings.Contains(request.Raw, chat.VideoURL) {
 		p.paragraph("Replace `\"YOUR_VIDEO\"` with the path of a video file, which needs `pip install av`, or with a list of its frames' paths.\n" +
 			"The function sends the frames that training would choose, with their times. Given the file itself, a server chooses others.\n" +

@@ -33,8 +33,9 @@ type Model struct {
 
 	PromptFormats    []string // the distinct values of data.template.prompt, with data.instruction
 	InstructsOnce    bool     // see trained.Record
-	SequenceLength   int
-	CompletionLength int // GRPO's limit, or 0
+	SequenceLength   int      // the longest of any stage
+	ReplyTokens      int      // see trained.Record.ReplyLimit
+	CompletionLength int      // GRPO's limit, or 0
 	TrainedTokenizer bool
 	AddedTokens      bool // this run or an earlier one has added tokens to the base's tokenizer
 	Episodes         bool // it was trained with tools that ran, or in an environment

@@ -35,6 +35,7 @@ const thinkStart, thinkEnd = "<think>", "</think>"
 
 var (
 	markedAnswer  = lazyregexp.New(`\n#### |\\boxed\{|<answer>|(?i:answer(:| is) .{1,20}$)`)
+	sentenceEnd   = lazyregexp.New(`[\p{L}\p{M}\p{N})"”*%]([.?!…。？！؟।]+["”')*]*|\s*\p{So}+\x{FE0F}?)$`)
 	thinkingBlock = lazyregexp.New(`(?s)^.*?</think>`)
 )
 
@@ -72,6 +73,7 @@ func Survey(d *data.Data, episodes bool, sent record.Serving) record.Serving {
 	s.System = rows.System
 	s.Variables = rows.Variables
 	s.Request = rows.Example
+	s.OutOfTurn = 10*rows.RowsOutOfTurn > rows.Rows
 	s.NoAnswers = d.Prompts != nil && !slices.ContainsFunc(d.Prompts.Train, (*data.Prompt).HasAnswer)
 	if episodes {
 		s.Request, s.Agent = sent.Request, sent.Agent
@@ -94,7 +96,13 @@ func Inherit(s *record.Serving, d *data.Data, episodes bool, earlier trained.Rep
 	if d == nil || d.Tokenizer == nil {
 		return earlier
 	}
-	own := trained.Replies{CallsTools: earlier.CallsTools || s.ToolFormat != ""}
+	own := trained.Replies{CallsTools: earlier.CallsTools || s.ToolFormat != "", MaxTokens: earlier.MaxTokens}
+	for _, x := range sampleOf(d) {
+		// The sample may lack the longest reply.
+		if room := 2 * len(d.Tokenizer.Encode(nil, x.Reply)); room > max(own.MaxTokens, trained.DefaultReplyTokens) {
+			own.MaxTokens = room
+		}
+	}
 	switch {
 	case IsGreedy(*s):
 		own.Answers = s.Answers
@@ -179,10 +187,13 @@ func KeepHiddenTokens(s *record.Serving, tok *tokenizer.Tokenizer, u trained.Rec
 }
 
 func answerKind(answers []string) string {
-	exact := 0
+	exact, prose := 0, 0
 	for _, answer := range answers {
 		if !score.IsSentence(answer) || markedAnswer.MatchString(answer) {
 			exact++
+		}
+		if isProse(answer) {
+			prose++
 		}
 	}
 	if len(answers) == 0 {
@@ -191,8 +202,18 @@ func answerKind(answers []string) string {
 	kind := score.Classify(answers, nil)
 	if kind == score.Text && 2*exact >= len(answers) {
 		return ExactAnswers
+	} else if kind == score.Text && 4*prose < len(answers) {
+		return "commands, code or phrases"
 	}
 	return string(kind)
+}
+
+// isProse reports whether a reply ends as a sentence does, or is long or has several lines without being code.
+// Sampling keeps only such text from repeating itself, and adds errors to the rest.
+func isProse(answer string) bool {
+	const maxLineBytes = 300
+	isLong := len(answer) > maxLineBytes || strings.Contains(answer, "\n")
+	return sentenceEnd.MatchString(answer) || isLong && !strings.ContainsAny(answer, "=;{}")
 }
 
 // IsGreedy reports whether the answers are right or wrong, so that sampling can only lose accuracy.

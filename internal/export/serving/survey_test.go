@@ -171,3 +171,51 @@ func TestReproducedTextIsServedGreedily(t *testing.T) {
 		}
 	}
 }
+
+func TestCommandsAndCodeAreDecodedGreedily(t *testing.T) {
+	for reply, greedy := range map[string]bool{
+		`find . -name "*.#" -type f`: true, "cp -r /srv/# /tmp/old .": true, "SELECT name FROM staff WHERE age > #;": true,
+		"def f(x):\n    y = x + #\n    return y": true, "Gate # opens at noon (I think).": false, "See you at gate # then 🙂": false,
+		"rain on gate #\nthe ferry waits\nso do I": false,
+	} {
+		var sample []Exchange
+		for i := range 20 {
+			sample = append(sample, Exchange{Reply: strings.ReplaceAll(reply, "#", fmt.Sprint(i))})
+		}
+		if s := SurveyReplies(sample, nil); IsGreedy(s) != greedy {
+			t.Errorf("replies such as %q are %s", reply, s.Answers)
+		}
+	}
+}
+
+func TestOllamaNeedsRolesThatAlternateAfterTheFirstReply(t *testing.T) {
+	tok := testTokenizer(t)
+	for roles, works := range map[string]bool{"user": true, "system user": false, "user user": false, "tool": false} {
+		messages := `{"role": "user", "content": "Q"}, {"role": "assistant", "content": "A"}, `
+		for role := range strings.FieldsSeq(roles) {
+			messages += fmt.Sprintf(`{"role": %q, "content": "More"}, `, role)
+		}
+		row := `{"messages": [` + messages + `{"role": "assistant", "content": "B"}]}` + "\n"
+		d, err := data.Open(t.Context(), rowSettings(t, recipeTemplate, row), data.Options{Tokenizer: tok})
+		must(t, err)
+		m := Model{Template: compile(t, chatML), Data: record.Data{Serving: Survey(d, false, record.Serving{})}}
+		if obstacle := m.ollamaObstacle(); obstacle == "" != works {
+			t.Errorf("with the later roles %s, the obstacle is %q", roles, obstacle)
+		}
+		must(t, d.Close())
+	}
+}
+
+func TestReplyLimitHoldsTheRepliesOfAllStages(t *testing.T) {
+	tok, long := testTokenizer(t), strings.Repeat("On and on. ", 100)
+	var r trained.Record
+	for _, reply := range []string{long, "Done."} {
+		d, err := data.Open(t.Context(), rowSettings(t, recipeTemplate, chatRow("", "", "Q", reply)), data.Options{Tokenizer: tok})
+		must(t, err)
+		r.Replies = Inherit(new(record.Serving), d, false, r.Replies)
+		if n := len(tok.Encode(nil, long)); r.ReplyLimit() < n || n <= trained.DefaultReplyTokens {
+			t.Errorf("the limit is %d for a reply of %d tokens", r.ReplyLimit(), n)
+		}
+		must(t, d.Close())
+	}
+}
