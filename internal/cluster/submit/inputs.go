@@ -55,7 +55,7 @@ func CheckInputs(cfg *config.Config, dir string, files *bundle.Bundle) (warnings
 			err = in.CheckUpload(dir, files)
 		}
 		if in.Kind == inputs.Reward && err == nil {
-			warnings, err = append(warnings, in.SyntaxWarnings(dir)...), in.CheckContent(dir)
+			warnings, err = append(warnings, in.SyntaxWarnings(dir)...), cmp.Or(in.CheckContent(dir), in.CheckDataFiles(dir, files))
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", in.Key, err))

@@ -88,3 +88,20 @@ func TestCheckOfRewards(t *testing.T) {
 		}
 	}
 }
+
+func TestFilesThatRewardsNameMustBeUploaded(t *testing.T) {
+	enterProject(t)
+	writeFile(t, "w/code/r.py", []byte("# 'rows.txt'\nPRICES = HERE / 'tables' / 'prices.json'\ndef f(completions): ..."))
+	writeFile(t, "w/code/tables/prices.json", []byte("{}"))
+	writeFile(t, "w/rows.txt", nil)
+	for words, stops := range map[string]bool{
+		"": true, "train.grpo.reward_files=code/tables": false, "--exclude=./code/tables/prices.json": false,
+	} {
+		r := request(t, "train.objective=grpo train.grpo.rewards=code/r.py:f "+words)
+		selectInputs(&r)
+		_, _, err := r.prepare()
+		if stops != (err != nil) || stops && !strings.Contains(err.Error(), "names code/tables/prices.json") {
+			t.Errorf("%q: got %v", words, err)
+		}
+	}
+}

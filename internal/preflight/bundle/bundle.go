@@ -56,6 +56,8 @@ type Bundle struct {
 	files   map[string]file   // by slash-separated name
 	skipped map[string]Status // entries of the working directory that were left out
 	named   []string          // Options.Include, clean and slash-separated
+
+	exclusions []*exclusion
 }
 
 type file struct {
@@ -90,6 +92,7 @@ func NewWithoutBinary(o Options) (_ *Bundle, err error) {
 			return nil, err
 		}
 	}
+	b.exclusions = exclusions
 	for _, name := range o.Include {
 		if o.WorkingDir == "" || !filepath.IsLocal(name) || stat(o.WorkingDir, name) == nil {
 			return nil, fmt.Errorf("--include: %s is not in the working directory; give a path relative to that", name)
@@ -117,6 +120,11 @@ func NewWithoutBinary(o Options) (_ *Bundle, err error) {
 		b.Add(name, content)
 	}
 	return b, nil
+}
+
+// Excludes reports whether the user has asked to leave out a file of the working directory dir.
+func (b *Bundle) Excludes(dir, name string) bool {
+	return slices.ContainsFunc(b.exclusions, func(e *exclusion) bool { return e.matches(name, stat(dir, name)) })
 }
 
 // Add adds a generated file.

@@ -7,6 +7,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/configkey"
+	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/preflight/bundle"
 	"github.com/gofsdp/gofsdp/internal/rl/pydeps"
 	"github.com/gofsdp/gofsdp/internal/rl/reward"
 )
@@ -57,6 +59,21 @@ func (in Input) CheckContent(dir string) error {
 		}
 	}
 	return in.wheel.CheckWheel(dir)
+}
+
+// CheckDataFiles returns an error if a Python file names a local file that the upload lacks. The code may fall back on a default
+// without it. Such a file is not uploaded unasked, because it may hold a key.
+func (in Input) CheckDataFiles(dir string, upload *bundle.Bundle) error {
+	if len(in.specs) == 0 || dir == "" {
+		return nil
+	}
+	for _, file := range pydeps.DataFiles(dir, in.specs, append([]string{in.Path}, in.modules...)) {
+		if name := filepath.ToSlash(file); !upload.Contains(name) && !upload.Excludes(dir, name) {
+			return fmt.Errorf("the code of %s names %s, which is not uploaded%s", in.Path, name, text.Remedies(
+				"if the job reads it, add it to train.grpo.reward_files", "if not, pass --exclude "+text.ShellJoin("./"+name)))
+		}
+	}
+	return nil
 }
 
 // SyntaxWarnings describes a syntax error in a Python file. It is only a warning,
