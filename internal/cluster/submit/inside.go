@@ -80,9 +80,9 @@ func (j currentJob) entrypoint(program, dir string, args ...string) string {
 // of a finished run leaves out its checkpoints, each of which is several times the model's size.
 func printLocation(out io.Writer, dir string, shared, finished bool) {
 	local := "./" + filepath.Base(dir)
-	if store.IsURI(dir) {
+	if store.IsURI(dir) { // by default, aws keeps an older file of the same size, such as the weights of an earlier step
 		fmt.Fprintf(out, text.ResultsPrefix+"%s\n"+text.CopyPrefix+"%s\n", dir,
-			text.ShellJoin("aws", "s3", "sync", "--exclude", checkpoints, dir, local))
+			text.ShellJoin("aws", "s3", "sync", "--exact-timestamps", "--exclude", checkpoints, dir, local))
 		return
 	}
 	results, hasCheckpoints := withoutCheckpoints(dir)

@@ -188,7 +188,7 @@ func TestAgentEntrypoint(t *testing.T) {
 func TestLocationOnS3(t *testing.T) {
 	var out strings.Builder
 	printLocation(&out, "s3://bucket/runs/a", true, true)
-	if want := "results: s3://bucket/runs/a\ncopy:    aws s3 sync --exclude 'checkpoint_*' s3://bucket/runs/a ./a\n"; out.String() != want {
+	if want := "results: s3://bucket/runs/a\ncopy:    aws s3 sync --exact-timestamps --exclude 'checkpoint_*' s3://bucket/runs/a ./a\n"; out.String() != want {
 		t.Errorf("printed %q, want %q", &out, want)
 	}
 }
