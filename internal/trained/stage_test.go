@@ -91,3 +91,20 @@ func TestLaterStageReadsRowsWithEarlierTemplates(t *testing.T) {
 		}
 	}
 }
+
+func TestModelOfAnotherRunDoesNotTakeItsDirectorysSettings(t *testing.T) {
+	dir := t.TempDir() + "/"
+	run := []byte(`{"data": {"fingerprint": "abcdef"}}`)
+	for name, content := range map[string][]byte{"config.yaml": []byte("data: {path: [rows.jsonl]}"), "run.json": run} {
+		if err := os.WriteFile(dir+name, content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for digest, want := range map[string]bool{"abc": true, "": true, "123": false} {
+		m := Model{Record: Record{DataDigest: digest}}
+		m.readRunIn(t.Context(), dir, "model", 1)
+		if (m.Run != nil) != want {
+			t.Errorf("with the digest %q, the run is %v", digest, m.Run)
+		}
+	}
+}

@@ -87,8 +87,8 @@ const configFile = "config.yaml"
 // maxStages bounds the runs that are read for one model, since a run may have replaced its own base.
 const maxStages = 8
 
-// readRun reads the run directory that holds the model. An export under another name than the run's own must have the
-// record of that run's data.
+// readRun reads the run directory that holds the model. The export must have the record of that run's data, unless
+// it has the run's own name and is too old to show that.
 func (m *Model) readRun(ctx context.Context, name string, stages int) {
 	if !store.IsURI(name) {
 		resolved, err := filepath.EvalSymlinks(name)
@@ -137,7 +137,8 @@ func (m *Model) readRunIn(ctx context.Context, dir, base string, stages int) {
 		isSameRun = m.Recorded && m.Prompts == nil && own.Chat == m.Chat && own.WholeRows == m.WholeRows &&
 			slices.Equal(own.Settings, m.Settings)
 	}
-	if base != "model" && base != "adapter" && !isSameRun {
+	isOtherRun := m.DataDigest != "" && fingerprint != "" // as when a model was copied over the run's own
+	if !isSameRun && (isOtherRun || base != "model" && base != "adapter") {
 		return
 	}
 	m.Run, m.ConfigFile, m.redacted = &cfg, file, run.Redacted
