@@ -1,6 +1,7 @@
 package data
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/data/pixels"
+	"github.com/gofsdp/gofsdp/internal/data/videofile"
 )
 
 // This file finds the directories whose text files are not the data, but its captions or its notes.
@@ -72,7 +75,9 @@ func (s Settings) checkOnlyNotes(dir string, w *walker) error {
 	}
 	var unread []file
 	for _, p := range paths {
-		if info, err := os.Stat(p); err == nil && info.Mode().IsRegular() {
+		if size, isKnown := w.sizes[p]; isKnown {
+			unread = append(unread, file{name: p, size: size})
+		} else if info, err := os.Stat(p); err == nil && info.Mode().IsRegular() {
 			unread = append(unread, file{name: p, size: info.Size()})
 		}
 	}
@@ -82,4 +87,24 @@ func (s Settings) checkOnlyNotes(dir string, w *walker) error {
 	problem := fmt.Sprintf("of %s, only notes and scripts would be read, %s, but not %s", dir, describeFiles(w.files), describeFiles(unread))
 	return Refusal(AllowUnusedData, problem+text.Remedies("name the files to read, and convert those in other formats to JSONL",
 		"list images or videos in a metadata.jsonl with the columns file_name and text"))
+}
+
+// checkCopiedTexts applies both checks to a download or an upload of dir that has none of its media, which they need to see.
+func (s Settings) checkCopiedTexts(dir string, files []FolderFile) error {
+	w := walker{sizes: map[string]int64{}}
+	for _, f := range files {
+		w.sizes[f.Path] = f.Size
+		switch isImage := pixels.HasExtension(f.Path); {
+		case len(s.Include) > 0, f.Copied && (isImage || videofile.HasExtension(f.Path)):
+			return nil
+		case isImage:
+			w.images = append(w.images, f.Path)
+		case f.Copied:
+			w.files = append(w.files, file{name: f.Path, path: f.Path, size: f.Size})
+		default:
+			w.others = append(w.others, f.Path)
+		}
+	}
+	texts := slices.DeleteFunc(slices.Clone(w.files), func(f file) bool { return isBookkeeping(f.path) })
+	return cmp.Or(s.checkTextsWithoutMedia(dir, texts, &w, func(string, ...any) {}), s.checkOnlyNotes(dir, &w))
 }

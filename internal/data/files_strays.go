@@ -89,6 +89,9 @@ func (s Settings) CheckCopy(dir string, files []FolderFile, use dataset.Use) err
 	if !s.checksFiles() || len(copied) == 0 {
 		return nil
 	}
+	if err := s.checkCopiedTexts(dir, files); err != nil {
+		return err
+	}
 	behind = s.strayPaths(dir, behind, use)
 	slices.SortStableFunc(behind, func(a, b string) int { return cmp.Compare(byPath[b].size, byPath[a].size) })
 	listed, packed, hasRows := baseNames(copied), pathSet("", dataset.PackedData(paths)), map[string]bool{}

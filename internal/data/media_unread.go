@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
@@ -105,6 +108,7 @@ func (x *decoder) findUnreadMedia(f *file, a *columnAudit, skipped []string) unr
 	findsVideos := x.settings.Videos.Column != noVideoColumn
 	n, links, linked := 0, 0, ""
 	nested, first := 0, unreadMedia{}
+	absent := absentMedia{}
 	for row := range x.probed.read(f, in, options) {
 		p.Cells = chat.AppendColumns(p.Cells[:0], row)
 		for _, column := range imageref.Candidates(p.Cells, "") {
@@ -129,6 +133,9 @@ func (x *decoder) findUnreadMedia(f *file, a *columnAudit, skipped []string) unr
 		if m := findNestedMedia(root, p.Cells, skipped); m.column != "" && a.read != nil && (findsVideos || !m.isVideo) {
 			nested, first = nested+1, cmp.Or(first, m)
 		}
+		if a.readsImages && a.read != nil {
+			absent.add(p.Cells, a.read, skipped)
+		}
 		if n++; n == probedImageRows {
 			break
 		}
@@ -136,10 +143,79 @@ func (x *decoder) findUnreadMedia(f *file, a *columnAudit, skipped []string) unr
 	if nested > 0 && 10*nested >= n { // a few chats may mention a file
 		return first
 	}
+	if m := absent.inMostOf(n); m.column != "" && (findsVideos || !m.isVideo) {
+		return m
+	}
 	if 10*links < n || linked == "" { // a few of many kinds of links
 		return unreadMedia{}
 	}
 	return unreadMedia{column: linked, isVideo: true, cause: imageref.ErrVideoURL}
+}
+
+// absentMedia has, by column, the distinct paths of images or videos in the rows. An upload or a download lacks
+// those files, because nothing reads them, so only their names can show what the rows are about.
+type absentMedia map[string]*absentColumn
+
+type absentColumn struct {
+	first unreadMedia
+	rows  int
+	paths map[string]bool
+}
+
+var errAbsentMedia = errors.New("they are not beside the rows; a cluster gets only the files that a setting or a tag refers to")
+
+func isMediaPath(name string) bool {
+	return (pixels.HasExtension(name) || videofile.HasExtension(name)) && !strings.ContainsAny(name, " \n:")
+}
+
+// add counts the unread columns of a row, and the members of its turns.
+func (all absentMedia) add(cells chat.Columns, isRead func(string) bool, skipped []string) {
+	for _, c := range cells {
+		isNested := columns.Parse(c.Value).Get("0").IsObject()
+		if isRead(c.Name) && !isNested || slices.Contains(skipped, c.Name) || originName.MatchString(c.Name) || c.Value.IsObject() {
+			continue
+		}
+		texts := columns.Texts(c.Value)
+		if isNested {
+			texts = sideTexts(c.Value)
+		}
+		i := slices.IndexFunc(texts, isMediaPath)
+		if i < 0 {
+			continue
+		}
+		name, path := strings.Clone(c.Name), strings.Clone(texts[i])
+		if all[name] == nil {
+			m := unreadMedia{column: name, isVideo: videofile.HasExtension(path), cause: errAbsentMedia}
+			if isNested {
+				m.nested = path
+			}
+			all[name] = &absentColumn{first: m, paths: map[string]bool{}}
+		}
+		all[name].rows++
+		all[name].paths[path] = true
+	}
+}
+
+// sideTexts returns the texts in a list of objects, except the contents and the calls of messages.
+func sideTexts(list gjson.Result) (texts []string) {
+	for _, item := range columns.Parse(list).ForEach {
+		for key, value := range item.ForEach {
+			if !slices.Contains([]string{"content", "value", "text", "tool_calls", "function_call"}, key.Str) {
+				texts = append(texts, columns.Texts(value)...)
+			}
+		}
+	}
+	return texts
+}
+
+// inMostOf returns a column that names various files in nearly all of n rows.
+func (all absentMedia) inMostOf(n int) unreadMedia {
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if c := all[name]; 10*c.rows >= 9*n && len(c.paths) >= minImageIDs {
+			return c.first
+		}
+	}
+	return unreadMedia{}
 }
 
 // findNestedMedia returns the first file of media that a row names in a list of objects, such as its turns, or in an HTML element.

@@ -195,3 +195,23 @@ func TestUnconvertedKeypointsStopTheRun(t *testing.T) {
 		wantError(t, err, c.problem, AllowWrongUnit)
 	}
 }
+
+func TestPathsOfAbsentImagesStopVisionModel(t *testing.T) {
+	o := imageOptions(t)
+	for row, stops := range map[string]bool{
+		`{"prompt": "Q%d", "completion": "A", "file_name": "scans/%[1]d.png"}`:                                            true,
+		`{"messages": [{"role": "user", "content": "Q%d", "photo": "%[1]d.jpg"}, {"role": "assistant", "content": "A"}]}`: true,
+		`{"prompt": "Q%d", "completion": "A", "source": "scans/%[1]d.png"}`:                                               false,
+		`{"prompt": "Name file %d", "completion": "%[1]d.png"}`:                                                           false,
+		`{"messages": [{"role": "user", "content": "Name file %d"}, {"role": "assistant", "content": "%[1]d.png"}]}`:      false,
+	} {
+		s := imageSettings(t, o, "a.jsonl", numbered(row, 20))
+		s.MinKept = defaultMinKept
+		_, err := Open(t.Context(), s, o)
+		if stops {
+			wantError(t, err, "they are not beside the rows")
+		} else {
+			must(t, err)
+		}
+	}
+}

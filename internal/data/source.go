@@ -231,6 +231,8 @@ func realPaths(files []file) map[string]bool {
 // directory that is reached a second time, as in a loop of links, is passed
 // over. Names that begin with a dot are passed over.
 type walker struct {
+	sizes map[string]int64 // of the files that are not on this machine
+
 	ctx      context.Context
 	include  []string
 	skip     func(path, name string) bool

@@ -27,7 +27,7 @@ const (
 )
 
 // download returns a directory that holds exactly these objects, as BUCKET/KEY. Nothing in
-// the cache changes once it exists, so processes share it without locks:
+// the cache changes once it exists, unless it is damaged, so processes share it without locks:
 //
 //	s3/objects/DIGEST     one version of an object; a small one is in a subdirectory, since each write lists its own
 //	s3/DIGEST/BUCKET/KEY  hard links to one set of versions
@@ -57,7 +57,7 @@ func download(ctx context.Context, cacheDir string, objects []store.Object, log 
 		if what, ok := stale[o.URI]; ok && !isUncommitted(o) {
 			return "", staleError(o.URI, what)
 		}
-		if !hfcache.Exists(blob(o)) && !isUncommitted(o) {
+		if !hasSize(blob(o), o.Size) && !isUncommitted(o) {
 			missing, size, largest = missing+1, size+o.Size, max(largest, o.Size)
 		}
 	}
@@ -96,7 +96,19 @@ func orUserCache(cacheDir string) (string, error) {
 	return dir, nil
 }
 
+func hasSize(path string, size int64) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Size() == size
+}
+
 func cacheObject(ctx context.Context, o store.Object, blob, link string) (err error) {
+	for _, path := range []string{blob, link} {
+		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && info.Size() != o.Size {
+			if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return fmt.Errorf("the cached copy of %s is damaged: %w", o.URI, err)
+			}
+		}
+	}
 	if !hfcache.Exists(blob) {
 		err = o.DownloadToCache(ctx, blob)
 		if missing, ok := errors.AsType[*fs.PathError](err); ok && missing.Path == o.URI {

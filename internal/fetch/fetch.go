@@ -136,15 +136,15 @@ func fetchData(ctx context.Context, s *data.Settings, lists []pathList, pins Rev
 		}
 	}
 	add("data.tokenizer", &s.Tokenizer, tokenizerObjects)
+	rows := localCopy{objects: objects, paths: uris}
 	if err = errors.Join(errs...); err == nil && len(uris) > 0 {
-		var root string
-		root, err = download(ctx, s.CacheDir, objects, log)
+		rows.root, err = download(ctx, s.CacheDir, objects, log)
 		for _, uri := range uris {
-			*uri = localPath(root, *uri)
+			*uri = localPath(rows.root, *uri)
 		}
 	}
 	if err == nil {
-		err = fetchImages(ctx, s, lists, log)
+		err = fetchImages(ctx, s, lists, &rows, log)
 	}
 	return exit.User(err)
 }

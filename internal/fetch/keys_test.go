@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/gofsdp/gofsdp/config"
+	"github.com/gofsdp/gofsdp/internal/data"
+	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/storage/store/s3test"
 )
 
@@ -104,6 +106,67 @@ func TestIgnoredObjectsStopTheRun(t *testing.T) {
 	for _, key := range []string{"other", "stream/a.jsonl", "stream/*.jsonl"} {
 		if _, err := fetchedContents(t, "s3://bucket/"+key); err != nil && !errors.Is(err, fs.ErrNotExist) { // a glob is no local path
 			t.Errorf("%s: %v", key, err)
+		}
+	}
+}
+
+// serveBucket returns default settings that read b.
+func serveBucket(t *testing.T, b bucket) data.Settings {
+	server := httptest.NewServer(b)
+	t.Cleanup(server.Close)
+	for name, value := range s3test.Environment(server.URL) {
+		t.Setenv(name, value)
+	}
+	var cfg config.Config
+	config.Bind(&cfg)
+	cfg.Data.CacheDir = t.TempDir()
+	return cfg.Data
+}
+
+func TestTextsWithoutTheirFolderStopTheRun(t *testing.T) {
+	b := bucket{"notes/README.md": "About the rows.", "notes/rows.pkl": strings.Repeat("x", 9999)}
+	for i := range 20 {
+		b[fmt.Sprintf("captions/%d.txt", i)], b[fmt.Sprintf("captions/%d.png", i)] = "A cat.", "pixels"
+	}
+	s := serveBucket(t, b)
+	for key, want := range map[string]string{"notes": "only notes and scripts", "captions": "has 20 images"} {
+		s.Path = []string{"s3://bucket/" + key}
+		if err := Data(t.Context(), &s, nil, nil); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", key, err, want)
+		}
+	}
+}
+
+func TestTruncatedCacheFileIsDownloadedAgain(t *testing.T) {
+	s := serveBucket(t, bucket{"a.txt": "the whole text"})
+	for range 2 {
+		s.Path = []string{"s3://bucket/a.txt"}
+		err := Data(t.Context(), &s, nil, nil)
+		got, _ := os.ReadFile(s.Path[0])
+		if err := errors.Join(err, os.Truncate(s.Path[0], 3)); err != nil || string(got) != "the whole text" {
+			t.Fatalf("got %q, %v", got, err)
+		}
+	}
+}
+
+func TestHeldOutRowsGetTheImagesOfTheirSplit(t *testing.T) {
+	const row = `{"prompt": "?", "completion": "x", "images": ["0.png"], "id": "1", "video": "clip"}`
+	s := serveBucket(t, bucket{
+		"train/rows.jsonl": row, "train/images/0.png": "training", "test/rows.jsonl": row, "test/images/0.png": "held out",
+		"train/images/1.png": "without extension", "train/images/clip/0.png": "frame", "train/images/2.png": "unnamed",
+	})
+	s.Path, s.Validation = []string{"s3://bucket/train/rows.jsonl"}, []string{"s3://bucket/test/rows.jsonl"}
+	s.Images.Root = "s3://bucket/train/images"
+	if err := Data(t.Context(), &s, nil, nil); err != nil {
+		t.Fatal(err)
+	}
+	heldOut := imageref.ForSplit(s.Images.Root, filepath.Dir(s.Validation[0]))
+	for path, want := range map[string]string{
+		heldOut + "/0.png": "held out", s.Images.Root + "/0.png": "training",
+		s.Images.Root + "/1.png": "without extension", s.Images.Root + "/clip/0.png": "frame", s.Images.Root + "/2.png": "",
+	} {
+		if got, _ := os.ReadFile(path); string(got) != want {
+			t.Errorf("%s has %q, want %q", path, got, want)
 		}
 	}
 }

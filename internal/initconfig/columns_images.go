@@ -102,6 +102,9 @@ func (cf *columnFinder) unreadableImages(ctx context.Context, r *defaults.Reader
 		names = cf.guesser(set).guess(columns.Names{Image: column}).Names
 		purpose = fmt.Sprintf("%s has the columns\n%s\ncheck this guess, and run it %s", set.name(), set.table, purpose)
 	}
+	if strings.HasSuffix(setting, "=") {
+		settings = append(settings, "data.allow="+data.AllowUnusedData)
+	}
 	return fmt.Errorf("no image can be read: %w\n%s:\n  %s", cause, purpose, cf.command(names, settings...)+cf.guesser(set).previewFlags(names))
 }
 

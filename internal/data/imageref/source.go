@@ -38,17 +38,23 @@ var mediaFolders = []string{"images", "videos"}
 // ForSplit returns the root for the rows in a folder. Splits often use the same file names, so if those rows
 // are in a folder such as test, a root such as train/images beside it stands for test/images.
 func ForSplit(root, folder string) string {
+	if rest, ok := BelowTrainingSplit(root, folder); ok && exists(filepath.Join(folder, rest)) {
+		return filepath.Join(folder, rest)
+	}
+	return root
+}
+
+// BelowTrainingSplit returns the path of root in the training split's folder, if folder is that of a held-out split beside it.
+func BelowTrainingSplit(root, folder string) (rest string, ok bool) {
 	if use, ok := dataset.UseOfWords(filepath.Base(folder)); !ok || use == dataset.Training {
-		return root
+		return "", false
 	}
 	parent, _ := filepath.Abs(filepath.Dir(folder)) // after an error, Rel fails
 	absolute, _ := filepath.Abs(root)
 	relative, _ := filepath.Rel(parent, absolute)
 	split, rest, _ := strings.Cut(filepath.ToSlash(relative), "/")
-	if use, ok := dataset.UseOfWords(split); ok && use == dataset.Training && exists(filepath.Join(folder, rest)) {
-		return filepath.Join(folder, rest)
-	}
-	return root
+	use, ok := dataset.UseOfWords(split)
+	return rest, ok && use == dataset.Training
 }
 
 func exists(path string) bool {
