@@ -26,8 +26,8 @@ const answerOpen, answerClose = "<answer>", "</answer>"
 
 var (
 	hashesMarker = lazyregexp.New(`####+`)
-	lineMarker   = lazyregexp.New(`(?i)\banswer[ *_]*[:：](?:\*\*|__| *\})?`)
-	phraseMarker = lazyregexp.New(`(?i)\banswer is\b(?:\*\*|__)? ?[:：]?(?:(?:\*\*|__)\s| *\})?`)
+	lineMarker   = lazyregexp.New(`(?i)\banswer[ *_]*[:：](?:\*\*|__)?`)
+	phraseMarker = lazyregexp.New(`(?i)\banswer is\b(?:\*\*|__)? ?[:：]?(?:(?:\*\*|__)\s)?`)
 	// afterAnswer matches the end of a number, a formula or an option's letter that a sentence or a reason follows.
 	afterAnswer   = lazyregexp.New(`[\d)$}*]\.\s+\p{Lu} ?\p{Ll}|(?:[\d)$}*]|^[A-Z])(?:, as|,? because|,? since) `)
 	secondThought = lazyregexp.New(`\.\s+(?:Or|No|Not|Maybe|Perhaps|Wait|Actually|Alternatively|Also)\b`)
@@ -108,10 +108,18 @@ func (m Marker) Reply(answer string) string {
 	return answer
 }
 
-// lineAfterLast returns the first text after the last marker that has any, up to the end of its line.
+// lineAfterLast returns the first text after the last marker that has any, up to the end of its line or of the
+// LaTeX group that holds the marker.
 func lineAfterLast(marker lazyregexp.Regexp, text string) string {
 	for _, at := range slices.Backward(marker.FindAllStringIndex(text, -1)) {
-		for line := range strings.Lines(text[at[1]:]) {
+		rest, inGroup := text[at[1]:], opensGroup(text[max(at[0]-maxValueBytes, 0):at[0]])
+		if after, closes := strings.CutPrefix(strings.TrimLeft(rest, " "), "}"); inGroup && closes { // \text{Answer: } 72
+			rest, inGroup = after, false
+		}
+		for line := range strings.Lines(rest) {
+			if inGroup && strings.Count(line, "}") > strings.Count(line, "{") { // \text{The answer is B}
+				line, _, _ = strings.Cut(line, "}")
+			}
 			if line = strings.TrimSpace(line); line != "" && line != "$$" && line != `\[` { // display math opens on a line of its own
 				return line
 			}
@@ -120,15 +128,18 @@ func lineAfterLast(marker lazyregexp.Regexp, text string) string {
 	return ""
 }
 
+// opensGroup reports whether the last line of text ends inside the argument of a LaTeX command.
+func opensGroup(text string) bool {
+	line := text[strings.LastIndexByte(text, '\n')+1:]
+	return strings.Contains(line, `\`) && strings.Count(line, "{") > strings.Count(line, "}")
+}
+
 // phraseAnswer returns what follows the last "answer is", without the reasons or sentences after it, unless
 // those take it back. A text without the phrase may have a box.
 func phraseAnswer(text string) string {
 	answer := lineAfterLast(phraseMarker, text)
 	if end := afterAnswer.FindStringIndex(answer); end != nil && !secondThought.MatchString(answer[end[0]+1:]) {
 		answer = answer[:end[0]+1]
-	}
-	if strings.Count(answer, "}") > strings.Count(answer, "{") { // \text{The answer is B}
-		answer, _, _ = strings.Cut(answer, "}")
 	}
 	if !strings.HasSuffix(answer, "..") {
 		answer = strings.TrimSuffix(answer, ".")

@@ -19,7 +19,7 @@ import (
 )
 
 // Version rises when a correction changes scores, so that older ones are not compared with new ones.
-const Version = 7
+const Version = 8
 
 const (
 	maxBytes = 1 << 20
@@ -40,6 +40,7 @@ type Answer struct {
 	meaning     value    // replies of this value
 	plainOnly   bool     // if they are written as a plain number
 	needsDigits bool     // and have the digits of text
+	inProse     bool     // also in quotes, or before a reason
 	aliases     []Answer // replies that match one of these
 	options     []string // the text of the option with this letter
 	letter      string
@@ -119,6 +120,10 @@ func (a Answer) Kind() Kind {
 // Match reports whether got is the expected answer. Calls may be in any order, and the text
 // around them is not compared.
 func Match(want, got Answer) bool {
+	if want.inProse {
+		want.inProse = false
+		return Match(want, got) || !got.verbatim && HasProse(got.text) && Match(want, Parse(withoutProse(got.text)))
+	}
 	switch {
 	case want.noCall:
 		return got.isProse()

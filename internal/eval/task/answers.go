@@ -18,6 +18,9 @@ import (
 // structuredSlack multiplies the token limit for JSON and tool calls, which a reply may indent.
 const structuredSlack = 2
 
+// maxQualifiedBytes bounds a label such as "Yes, if it is dry". A longer answer is an explanation.
+const maxQualifiedBytes = 80
+
 // gsm8kAnswer matches steps that are followed by a line such as "#### 42".
 var gsm8kAnswer = lazyregexp.New(`\n#### .+\s*$`)
 
@@ -28,6 +31,7 @@ func expectsCall(q data.Question) bool { return q.ToolCalls != "" || score.HasCa
 // answerSurvey is what the expected answers of all rows decide about the comparison with each.
 type answerSurvey struct {
 	multiline, expectsCalls bool
+	hasProse                bool // as in "Yes, if it is dry", which must not count as the answer "Yes"
 	codes                   score.CodeDetector
 }
 
@@ -35,6 +39,7 @@ type answerSurvey struct {
 func (s *answerSurvey) add(x *example) {
 	s.multiline = s.multiline || strings.Contains(x.Answer, "\n")
 	s.expectsCalls = s.expectsCalls || expectsCall(x.Question)
+	s.hasProse = s.hasProse || len(x.Answer) <= maxQualifiedBytes && score.HasProse(x.Answer)
 	s.codes.Add(x.Answer)
 }
 
@@ -174,6 +179,8 @@ func (t *Task) acceptEquivalents(x *example, f replyFormat, all *answerSurvey) {
 		if all.codes.Found() {
 			widen = func(a score.Answer) score.Answer { return a }
 		}
+	} else if (f.marker == score.Phrase || f.marker == score.Line) && f.pattern == nil && !all.hasProse {
+		widen = func(a score.Answer) score.Answer { return a.ByValue().InProse() }
 	}
 	switch items := t.aliasesOf(*x); {
 	case x.ToolCalls != "":

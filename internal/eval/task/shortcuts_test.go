@@ -49,6 +49,14 @@ func TestEquivalentReplies(t *testing.T) {
 		{phrase, fruit, "B", "The answer is:\n\\[\n\\boxed{B}\n\\]", "The answer is (B) or (C)."},
 		{phrase, "", "42", "The answer is 42. Step 3 shows it.", "The answer isn't 42."},
 		{Options{Marker: score.Phrase}, "", "B", "The answer is plum. The answer is (B).", "The answer is (B). The answer is (C)."},
+		{phrase, "", "lamp", `The answer is "lamp".`, `The answer is "lamp" or "lump".`},
+		{phrase, "", "5", "The answer is 5.", `The answer is "5".`},
+		{phrase, "", `"lamp"`, `The answer is "lamp".`, "The answer is lamp."},
+		{phrase, "", "yes", "The answer is Yes, cork floats.", "The answer is yes, or no."},
+		{phrase, "", "No", "The answer is no because it sinks.", "The answer is No. Wait, it floats."},
+		{phrase, "", "Rome", "The answer is Rome, because it is older.", "The answer is Rome, Georgia."},
+		{phrase, fruit, "B", "The answer is B, plum.", "The answer is B, C, and A."},
+		{Options{Marker: score.Line}, "", "Rome", "Answer: `Rome`", "Answer: `Rome`, `Oslo`"},
 		{Options{Aliases: true}, "", `[["May 2", "2 May"], []]`, "2 May", "[]"},
 	} {
 		s, _ := newScorer(t, c.options, data.Question{UserText: c.message, Answer: c.answer})
@@ -56,6 +64,13 @@ func TestEquivalentReplies(t *testing.T) {
 		if right, wrong := s.task.isRight(x, c.right), s.task.isRight(x, c.wrong); !right || wrong {
 			t.Errorf("%+v: got %t and %t", c, right, wrong)
 		}
+	}
+}
+
+func TestQualifiedLabelIsNoExplanation(t *testing.T) {
+	s, _ := newScorer(t, Options{Marker: score.Phrase}, data.Question{Answer: "Yes"}, data.Question{Answer: "Yes, if it is dry"})
+	if s.task.isRight(s.example(s.answered[0]), "The answer is Yes, if it is dry.") {
+		t.Error("another label is right")
 	}
 }
 
