@@ -49,7 +49,7 @@ func (cf *columnFinder) localRows() (local config.Config, open []string) {
 	if !cf.fixed["train.objective"] && !local.Train.Generates() {
 		local.Train.Objective = "" // the rows decide
 	}
-	return local, slices.DeleteFunc(cf.openKeys(), func(key string) bool { return key == trained.DropoutKey })
+	return local, slices.DeleteFunc(cf.openKeys(), func(key string) bool { return !strings.HasPrefix(key, "data.") })
 }
 
 // pinRecipeRows writes the keys that the run would inherit, since the recipe's trainer inherits none of them.

@@ -103,10 +103,16 @@ func (in Input) earlierTemplates(ctx context.Context, run config.Config) (rowdec
 	if !store.IsURI(run.Model) {
 		earlier.readRun(ctx, run.Model, 1)
 	}
+	return earlier.templatesFor(ctx, *in.Rows, run)
+}
+
+// templatesFor is Input.earlierTemplates for a run that starts from m.
+func (m Model) templatesFor(ctx context.Context, rows data.Settings, run config.Config) (rowdecode.Template, bool) {
+	earlier := m
 	if earlier.Run == nil || len(run.Data.Sources) > 0 {
 		return rowdecode.Template{}, false
 	}
-	d := readDatasets(ctx, config.Config{Data: *in.Rows})[0]
+	d := readDatasets(ctx, config.Config{Data: rows})[0]
 	canRead := func(t rowdecode.Template) bool {
 		return d.hasColumns(t.Prompt + t.Completion + t.Chosen + t.Rejected + t.Text)
 	}

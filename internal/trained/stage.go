@@ -25,13 +25,15 @@ const (
 	chosenKey     = "data.template.chosen"
 	rejectedKey   = "data.template.rejected"
 	eachKey       = "data.template.each"
+	taskPromptKey = "train.task.prompt"
+	taskAnswerKey = "train.task.answer"
 	minTokensKey  = "data.images.min_tokens"
 )
 
 // stageKeys are the keys that a later stage can inherit. The thinking mode, stop tokens and
 // hidden tokens need none, because each export passes them on in its own files.
 var stageKeys = []string{
-	SystemKey, InstructionKey, PromptKey, completionKey, chosenKey, rejectedKey, eachKey, ChatKey, DropoutKey,
+	SystemKey, InstructionKey, PromptKey, completionKey, chosenKey, rejectedKey, eachKey, ChatKey, DropoutKey, taskPromptKey, taskAnswerKey,
 	ImageLimitKey, minTokensKey, "data.videos.fps", "data.videos.max_frames", "data.videos.frame_tokens",
 }
 
@@ -69,7 +71,19 @@ func (m Model) Inherit(ctx context.Context, cfg config.Config, open []string) (s
 		}
 	}
 	maps.DeleteFunc(s.Values, func(key, _ string) bool { return !slices.Contains(open, key) })
+	if len(cfg.Train.Task.Path) > 0 && slices.Contains(open, taskPromptKey) && slices.Contains(open, taskAnswerKey) {
+		m.inheritTask(ctx, &s, cfg.With(s.Values))
+	}
 	return s, nil
+}
+
+// inheritTask reads the task's files with an earlier stage's templates if those of cfg cannot, as eval does.
+func (m Model) inheritTask(ctx context.Context, s *Stage, cfg config.Config) {
+	rows := cfg.Data
+	rows.Path, rows.Format = cfg.Train.Task.Path, data.FormatAuto
+	if t, ok := m.templatesFor(ctx, rows, cfg); ok && t.Prompt != "" && t.Completion != "" && t.Each == "" {
+		s.Values[taskPromptKey], s.Values[taskAnswerKey] = t.Prompt, t.Completion
+	}
 }
 
 func (m Model) mediaLimits(own data.Settings, open []string) map[string]string {

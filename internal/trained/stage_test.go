@@ -31,6 +31,25 @@ func TestInheritedMediaLimitsYieldToGivenOnes(t *testing.T) {
 	}
 }
 
+func TestLaterStageReadsItsTaskWithEarlierTemplates(t *testing.T) {
+	t.Chdir(t.TempDir())
+	m := Model{Run: new(config.Config)}
+	m.Run.Data.Template.Prompt, m.Run.Data.Template.Completion = "{{ text }}", "{{ intent }}"
+	for row, want := range map[string]string{`{"text": "Hi", "intent": "greet"}`: "{{ intent }}", `{"question": "Hi", "answer": "greet"}`: ""} {
+		if err := os.WriteFile("test.jsonl", []byte(row+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		var cfg config.Config
+		b := config.Bind(&cfg)
+		b.Set("data.path=[pairs.jsonl]")
+		b.Set("train.task.path=[test.jsonl]")
+		stage, err := m.Inherit(t.Context(), cfg, []string{taskPromptKey, taskAnswerKey})
+		if err != nil || stage.Values[taskAnswerKey] != want {
+			t.Errorf("%s: got %v and error %v, want the answer %q", row, stage.Values, err, want)
+		}
+	}
+}
+
 func TestTextLeadsMediaFollowsTheRequest(t *testing.T) {
 	const image, text = `{"type": "image_url", "image_url": {"url": "x"}}`, `{"type": "text", "text": "Sort:\n\nrust"}`
 	for content, want := range map[string]bool{"[" + image + "," + text + "]": false, "[" + text + "," + image + "]": true, `"Sort:\n\nrust"`: false} {
