@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
@@ -92,6 +93,10 @@ func (d diagnosis) checkPrompts() {
 		d.warn(causeTemplate, "the server uses another chat template or tokenizer, or truncates prompts: %s:\n"+
 			"  - give vLLM the export's template with --chat-template\n  - give llama-server --jinja\n  - or give Ollama the Modelfile that gofsdp report writes, with its PARSER line", evidence(rows))
 	}
+	if rows := byCause[causeWholeFloat]; rows != nil {
+		d.warn(causeTemplate, "the server prints a number such as 1.0 in a tool or a call as 1, as llama-server does: %s%s", evidence(rows),
+			text.Remedies("train on rows that have 1 there", "use vLLM"))
+	}
 	if rows := byCause[causeImageSize]; rows != nil {
 		d.warn(causeImageSize, "the server scales images to another size, or uses another chat template: %s:\n"+
 			"  - give vLLM --mm-processor-kwargs\n  - or give llama-server --image-max-tokens, as in the run's serving.md", evidence(rows))
@@ -105,6 +110,12 @@ func (d diagnosis) checkPrompts() {
 		d.note(causeNoUsage, "the server does not report usage.prompt_tokens, so its chat template and thinking mode were not checked")
 	}
 }
+
+// causeWholeFloat is reported as causeTemplate, with another remedy.
+const causeWholeFloat = "whole float"
+
+// wholeFloat matches a JSON value such as 1.0.
+var wholeFloat = lazyregexp.New(`([:\[,] ?-?\d+)\.0\b`)
 
 // promptCause returns why the server's prompt has another length, or "" if it has not.
 func (d diagnosis) promptCause(r row) string {
@@ -125,6 +136,8 @@ func (d diagnosis) promptCause(r row) string {
 		return ""
 	case matches(r.DirectPrompt) || matches(r.ThinkingPrompt):
 		return causeThinking
+	case matches(wholeFloat.ReplaceAllString(r.Prompt, "$1")):
+		return causeWholeFloat
 	case slices.ContainsFunc(r.Images, func(m data.Image) bool { return m.Video != nil }):
 		return causeVideo
 	case len(r.Images) > 0:

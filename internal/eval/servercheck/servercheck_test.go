@@ -162,6 +162,17 @@ func TestDiagnosis(t *testing.T) {
 	}
 }
 
+func TestWholeFloatInAPromptGetsItsOwnRemedy(t *testing.T) {
+	setUp(t, strings.ReplaceAll(chats("class_"), `"}, {"role": "assistant"`, `,1.0,2.0"}, {"role": "assistant"`))
+	result, err := evaluate(t, inference.Server{Model: "tuned"}, func(r gjson.Result) response {
+		return response{content: "class_" + digit(r)[:1], extraTokens: len(",1,2")}
+	})
+	must(t, err)
+	if w := result.Server.Warnings; causes(w) != "template" || !strings.Contains(fmt.Sprint(w), "train on rows that have 1 there") {
+		t.Errorf("got %+v", w)
+	}
+}
+
 func TestOtherWeightsFailOnFreeText(t *testing.T) {
 	const start = "The number that you have written in your message, and which I will now repeat for you, is "
 	const expected = start + "%s and it stands there alone."
