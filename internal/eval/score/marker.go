@@ -33,6 +33,9 @@ var (
 	secondThought = lazyregexp.New(`\.\s+(?:Or|No|Not|Maybe|Perhaps|Wait|Actually|Alternatively|Also)\b`)
 	// resultLine matches the last line of a worked solution, such as "#### 72" or "The answer is: 72".
 	resultLine = lazyregexp.New(`\n(?:####|A:|(?i:(?:the )?(?:final )?answer(?: is:?|:))) *(\S.*?)\s*$`)
+	// fieldLine matches a line such as "Confidence: 90%", with its name and its value.
+	fieldLine  = lazyregexp.New(`^[-*_# ]*(\pL[\pL ]{0,24})[*_]*[:：](.*)`)
+	resultName = lazyregexp.New(`^(?i:(final )?(answer|result))$`)
 	// bareBox is TeX's form without braces, as in $\boxed 2$.
 	bareBox = lazyregexp.New(`^\\boxed +([0-9A-Za-z])[\s$.]`)
 )
@@ -56,7 +59,7 @@ func (m Marker) Find(text string, cutOff bool) (answer string, found bool) {
 		answer = phraseAnswer(text)
 	case Boxed, LastNumber:
 		if answer = lastBox(text); answer == "" && m == LastNumber && !cutOff {
-			answer = lastNumber(text)
+			answer = lastNumber(cmp.Or(lastTagged(text), resultField(text), text))
 		}
 		return answer, answer != ""
 	}
@@ -145,6 +148,22 @@ func phraseAnswer(text string) string {
 		answer = strings.TrimSuffix(answer, ".")
 	}
 	return cmp.Or(answer, lastBox(text))
+}
+
+// resultField returns the value of an answer or result among the named fields that end a text, or "".
+func resultField(text string) string {
+	for text = strings.TrimSpace(text); text != ""; {
+		start := strings.LastIndexByte(text, '\n') + 1
+		field := fieldLine.FindStringSubmatch(text[start:])
+		if field == nil {
+			break
+		}
+		if resultName.MatchString(field[1]) {
+			return field[2]
+		}
+		text = strings.TrimSpace(text[:start])
+	}
+	return ""
 }
 
 func lastTagged(text string) string {
