@@ -30,6 +30,7 @@ var formTable = pairwise.Table{
 	drawn("answers", "words numbers"),
 	drawn("column", "- id system context", valueWhen("context", func(j jobChoice) bool { return j.is("layout", "prompts") })),
 	drawn("copies", "- case instruction", valueWhen("instruction", func(j jobChoice) bool { return !j.is("column", "context") })),
+	drawn("images", "- column turn html parts", with("layout", "messages"), with("path", "file"), with("copies", "")),
 }
 
 // TestDrawnFormsTrainAsCleanRows saves examples as people keep them, and as one JSONL file of chats. Both must give the same
@@ -37,7 +38,7 @@ var formTable = pairwise.Table{
 func TestDrawnFormsTrainAsCleanRows(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
-	const samples, gateForms = 2000, 3
+	const samples, gateForms = 20_000, 3
 	forms := formTable.Cover(testtier.Seed(t), samples)
 	if !testtier.IsFull() {
 		forms = forms[:gateForms]
@@ -49,6 +50,9 @@ func TestDrawnFormsTrainAsCleanRows(t *testing.T) {
 			t.Log(choice)
 			use := func(form jobChoice) formResult {
 				job := jobChoice{"family": "qwen2", "tables": "tied", "vocabulary": "spare", "start": "local", "kind": "chats"}
+				if form.images() {
+					job["family"] = "qwen3_vl"
+				}
 				return formUser{newTinyJob(t, job, bases), form}.use()
 			}
 			clean := maps.Clone(jobChoice(choice))
@@ -171,7 +175,7 @@ func (u formUser) row(n int, prompt string) formRow {
 	case u.form.is("column", "context"):
 		row["context"] = extra
 	}
-	messages = append(messages, formRow{"role": "user", "content": prompt})
+	messages = append(messages, u.question(n, prompt, row))
 	turns := []formRow{{"from": "human", "value": prompt}}
 	answerColumn := "completion"
 	switch {
@@ -200,6 +204,25 @@ func (u formUser) row(n int, prompt string) formRow {
 		row["messages"] = messages
 	}
 	return row
+}
+
+// question returns the user's message. It adds a column of images to row, if the form has one.
+func (u formUser) question(n int, prompt string, row formRow) formRow {
+	message := formRow{"role": "user", "content": prompt}
+	if !u.form.images() {
+		return message
+	}
+	switch image := u.image(n); {
+	case u.form.is("layout", "clean"), u.form.is("images", "column"):
+		row["images"], message["content"] = []string{image}, "<image>"+prompt
+	case u.form.is("images", "turn"):
+		message["images"] = []string{image}
+	case u.form.is("images", "html"):
+		message["content"] = fmt.Sprintf("<img src=%q>%s", image, prompt)
+	default:
+		message["content"] = []formRow{{"type": "image", "image": image}, {"type": "text", "text": prompt}}
+	}
+	return message
 }
 
 // saveDataset returns the path from which exactly these rows must be trained, in their order.
