@@ -57,6 +57,34 @@ def f(completions, a, b, price, flag, name, **_):
 	}
 }
 
+func TestNonFiniteFloatsActAsValues(t *testing.T) {
+	enterProject(t, map[string]string{"r.py": `
+import math
+def f(completions, x, y, **_):
+    return [math.isnan(x[0]) and x[0] != x[0] and x[0] == "nan" and y[0] < -1e308]
+`})
+	if got := scoresOf(t, open(t, Options{}, "r.py:f"), 0, []Completion{{Prompt: `"Hi"`, Row: `{"x": "nan", "y": "-inf"}`}}); got != "[[1]]" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestSearchForTextInMessagesFails(t *testing.T) {
+	enterProject(t, map[string]string{"r.py": `
+import copy, json, pickle
+def f(completions, **_):
+    c = completions[0]
+    assert c[0] in c and c != "" and c == copy.deepcopy(c) == pickle.loads(pickle.dumps(c)) == json.loads(json.dumps(c))
+    try:
+        return ["fig" in c]
+    except TypeError as error:
+        return [2 * ('completion[-1]["content"]' in str(error))]
+`})
+	chat := Completion{Prompt: `[{"role": "user", "content": "Hi"}]`, Text: "fig"}
+	if got := scoresOf(t, open(t, Options{}, "r.py:f"), 0, []Completion{chat}); got != "[[2]]" {
+		t.Errorf("got %s", got)
+	}
+}
+
 func TestPythonArguments(t *testing.T) {
 	enterProject(t, map[string]string{"r.py": `
 import os, sys

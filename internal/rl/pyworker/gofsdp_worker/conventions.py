@@ -29,11 +29,26 @@ REPLY_PARAMETERS = {"completions", "completion_ids", "environments"}  # TRL's ar
 REPLY_HEADER = re.compile(r"""["'](Assistant:|<\\?\|im_start\\?\|>assistant)""")
 
 
-def to_completion(completion: Completion, prompt: Any) -> Any:
+class Messages(list[dict[str, Any]]):
+    """A completion whose row has no chat as its prompt, so a reward may expect text. A list would find none in it."""
+
+    def __contains__(self, item: object) -> bool:
+        return self.count(item) > 0
+
+    def count(self, item: Any) -> int:
+        if isinstance(item, str):
+            raise TypeError('a completion is a list of messages here; search completion[-1]["content"]')
+        return super().count(item)
+
+
+def to_completion(completion: Completion, prompt: Any, row: dict[str, Any]) -> Any:
     """Returns a completion in TRL's form: text after a plain prompt, and otherwise messages."""
     if completion["messages"]:
         return json.loads(completion["messages"])
-    return completion["text"] if isinstance(prompt, str) else [{"role": "assistant", "content": completion["text"]}]
+    if isinstance(prompt, str):
+        return completion["text"]
+    reply = [{"role": "assistant", "content": completion["text"]}]
+    return reply if isinstance(row.get("prompt"), list) else Messages(reply)
 
 
 def trl_arguments(worker: Worker, request: BatchRequest) -> Arguments:
@@ -47,7 +62,7 @@ def trl_arguments(worker: Worker, request: BatchRequest) -> Arguments:
     prompts = [json.loads(c["prompt"]) for c in batch]
     arguments.update(
         prompts=prompts,
-        completions=[to_completion(c, prompts[i]) for i, c in enumerate(batch)],
+        completions=[to_completion(c, prompts[i], rows[i]) for i, c in enumerate(batch)],
         completion_ids=[c["ids"] or [] for c in batch],
         trainer_state=SimpleNamespace(
             global_step=request["step"],

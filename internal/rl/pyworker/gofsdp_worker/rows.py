@@ -12,6 +12,7 @@ from .messages import Completion, Start
 
 NUMBER = re.compile(r"[-+]?(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?", re.ASCII)
 MAX_DIGITS = 100
+NON_FINITE = ("nan", "inf", "-inf")  # as a row's JSON spells these floats
 
 
 class Cell(str):
@@ -67,4 +68,5 @@ def to_cell(value: Any) -> Any:
 
 def load_row(message: Completion | Start) -> dict[str, Any]:
     row: dict[str, Any] = json.loads(message["row"] or "{}")
+    row |= {name: Cell(value) for name, value in row.items() if value in NON_FINITE}
     return {name: to_cell(value) for name, value in row.items()} if message["has_cells"] else row
