@@ -95,7 +95,10 @@ func (x *decoder) probeImages(f *file, only string) (found imageProbe) {
 			}
 		}
 		if found.columns != nil {
-			found.series = numberedSeries(p.Cells, found.columns[0])
+			isText := func(c chat.Column) bool { // as the label in column_2 is
+				return c.Value.Str != "" && !pixels.HasExtension(c.Value.Str) && !slices.Contains(found.columns, c.Name)
+			}
+			found.series = numberedSeries(slices.DeleteFunc(slices.Clone(p.Cells), isText), found.columns[0])
 		}
 		for i, s := range firsts {
 			others := slices.Concat(firsts[:i], firsts[i+1:])

@@ -8,12 +8,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
+	"github.com/gofsdp/gofsdp/internal/data/dataset"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 	"github.com/gofsdp/gofsdp/internal/planner/defaults"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -199,6 +201,19 @@ func mediaRoots(
 			}
 		}
 		level = next
+	}
+	// Folders such as train and test may have files of the same names.
+	isOwn := func(root string) bool {
+		return len(s.Path) == 1 && strings.TrimSuffix(filepath.Base(s.Path[0]), filepath.Ext(s.Path[0])) == filepath.Base(root)
+	}
+	isTraining := func(root string) bool {
+		use, ok := dataset.UseOfWords(filepath.Base(root))
+		return ok && use == dataset.Training
+	}
+	if i := slices.IndexFunc(roots, isOwn); i >= 0 {
+		return roots[i : i+1], column
+	} else if i := slices.IndexFunc(roots, isTraining); i > 0 {
+		roots[0], roots[i] = roots[i], roots[0]
 	}
 	return roots, column
 }

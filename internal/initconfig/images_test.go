@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"image"
 	"image/png"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -170,6 +171,24 @@ func TestNamedImageColumnIsAskedForItsAnswer(t *testing.T) {
 	defer c.Close()
 	if d := c.draft.cfg.Data; d.Images.Column != "back" || d.Template.Prompt != "Give the plate number for this image." {
 		t.Errorf("got the column %q and the prompt %q", d.Images.Column, d.Template.Prompt)
+	}
+}
+
+func TestInitFindsImagesInFolderNamedLikeTheRows(t *testing.T) {
+	enterTempDir(t)
+	must(t, errors.Join(hubmodel.Write("model", 2), hubmodel.AddImageSupport("model"), os.Mkdir("train", 0o777), os.Mkdir("test", 0o777)))
+	for i := range 40 {
+		writeFile(t, fmt.Sprintf("train/%d.png", i), string(hubmodel.PNG(8, 8, uint64(i))))
+		writeFile(t, fmt.Sprintf("test/%d.png", i), string(hubmodel.PNG(8, 8, uint64(40+i))))
+	}
+	writeFile(t, "train.jsonl", repeatRow(`{"column_1": "%d.png", "column_2": "word%[1]d"}`, 40))
+	named := names("column_2")
+	named.Instruction = "Read it."
+	c, err := New(t.Context(), Options{Model: "model", Data: []string{"train.jsonl"}, Columns: named}, t.Logf)
+	must(t, err)
+	defer c.Close()
+	if images := c.draft.cfg.Data.Images; images.Column != "column_1" || images.Root != "train" {
+		t.Errorf("got the column %q and the root %q", images.Column, images.Root)
 	}
 }
 
