@@ -1,10 +1,14 @@
 package data
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/boxes"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
@@ -21,6 +25,8 @@ type boxAudit struct {
 
 	fractions tally
 	resized   tally // without data.images.coordinates
+	percent   tally // likewise
+	misfit    tally // pixels of another size of the image, which the row states
 
 	// Without that key, for a model that counts thousandths: rows that fit only pixels or fit them by little chance,
 	// and rows that do not fit pixels.
@@ -41,6 +47,8 @@ func (a *boxAudit) merge(other boxAudit) {
 	a.malformed.merge(other.malformed)
 	a.fractions.merge(other.fractions)
 	a.resized.merge(other.resized)
+	a.percent.merge(other.percent)
+	a.misfit.merge(other.misfit)
 	a.inPixels.merge(other.inPixels)
 	a.notPixels += other.notPixels
 	a.keyed.merge(other.keyed)
@@ -121,8 +129,47 @@ func (a *boxAudit) add(t *ImageTable, unit string, cells chat.Columns, d *docume
 	}
 	if len(found) > 0 {
 		a.addShapes(t, unit, d, found)
+		a.checkStatedSize(t, unit, cells, d, found)
 	}
 	return unit != "" && !onlyQwen
+}
+
+var resizedSides = [2]lazyregexp.Regexp{lazyregexp.New(`"resized_width": ?(\d+)`), lazyregexp.New(`"resized_height": ?(\d+)`)}
+
+// checkStatedSize finds coordinates in pixels of a size that the row states, but that its image does not have. The
+// file may be a smaller copy, or turned by its EXIF orientation.
+func (a *boxAudit) checkStatedSize(t *ImageTable, unit string, cells chat.Columns, d *document, found []boxes.Shape) {
+	if unit != boxes.Pixels && (unit != "" || !t.pixelBoxes) || len(d.images) != 1 || isVideo(d.images[0]) {
+		return
+	}
+	var stated boxes.Extent
+	for i, side := range []string{"width", "height"} {
+		stated[i] = cmp.Or(cells.Get("image_"+side).Float(), cells.Get(side).Float())
+		if unit == "" && len(d.Chat.Ignored) > 0 { // as the keys of an image part are
+			if m := resizedSides[i].FindStringSubmatch(d.Row.JSON()); m != nil {
+				stated[i], _ = strconv.ParseFloat(m[1], 64) // it has only digits
+			}
+		}
+	}
+	differs := func(e boxes.Extent) bool {
+		const tolerance = 0.05
+		return max(math.Abs(stated[0]/e[0]-1), math.Abs(stated[1]/e[1]-1)) > tolerance
+	}
+	m := d.images[0].Image
+	if min(stated[0], stated[1]) > 0 && stated.Outside(found) == 0 &&
+		differs(boxes.ExtentOf(boxes.Pixels, m.Width, m.Height)) && (unit != "" || differs(t.modelExtent(m))) {
+		a.misfit.merge(tally{1, fmt.Sprintf("%gx%g for %dx%d in %s", stated[0], stated[1], m.Width, m.Height, d.Row.Where())})
+	}
+}
+
+// arePercent reports whether shapes in Qwen's or Molmo's notation stay below 100 on an image that is much larger.
+func arePercent(d *document, shapes []boxes.Shape) bool {
+	const minSide = 200
+	size := largestExtent(boxes.Pixels, d)
+	isOnImage := strings.Contains(d.Answer(), "<point") || // other x and y may be a chart's values
+		slices.ContainsFunc(shapes, func(s boxes.Shape) bool { return s.Notation == boxes.Qwen })
+	return isOnImage && min(size[0], size[1]) >= minSide && boxes.ExtentOf(boxes.Percent, 0, 0).Outside(shapes) == 0 &&
+		!boxes.AreFractions(shapes)
 }
 
 // addGenerated checks the reply of generate --input, whose pixels are of the size at which its model saw the image.
@@ -186,6 +233,9 @@ func (a *boxAudit) addShapes(t *ImageTable, unit string, d *document, found []bo
 		}
 	}
 	a.checkUnit(t, unit, d, found)
+	if unit == "" && arePercent(d, found) {
+		a.percent.add(d.Row)
+	}
 	if unit == "" && !t.pixelBoxes && !slices.ContainsFunc(d.images, isVideo) {
 		a.checkPixels(d, found)
 	}
@@ -263,6 +313,11 @@ func (r columnReport) reportCoordinates(a boxAudit, total int) {
 	if unit == "" && 10*a.keyed.rows >= 9*total && r.images != nil && !r.images.pixelBoxes { // a few may be a chart's values
 		a.inPixels = a.keyed
 	}
+	if a.percent.rows >= minRows && 10*a.percent.rows >= 9*a.rows {
+		a.percent.report(r.gate(AllowWrongUnit), "warning: all boxes and points are between 0 and 100", of,
+			"if those are percent of the image's sides, convert them with "+set+boxes.Percent)
+		a.inPixels, a.resized = tally{}, tally{} // their advice would be wrong
+	}
 	if n := a.inPixels.rows; n >= minRows && 10*n >= total && n >= pixelsPerOther*a.notPixels {
 		a.inPixels.report(r.gate(AllowWrongUnit), "warning: this model counts from 0 to 1000, but boxes or points fit the image's pixels", of,
 			"name their unit"+text.Remedies("for pixels, "+set+boxes.Pixels, "for 0 to 1000, "+set+boxes.Thousandths))
@@ -288,6 +343,9 @@ func (r columnReport) reportCoordinates(a boxAudit, total int) {
 	checkCorners(a.malformed, "a box has no area, so that no reply can match it,", "write its top left and bottom right corner, and not its width and height")
 	checkUnit(a.fractions, "all boxes and points are between 0 and 1",
 		"if those are fractions of the image's sides, convert them with "+set+boxes.Fractions)
+	checkCorners(a.misfit, "a row states another size than its image has, so that its boxes or points miss",
+		"to correct that"+text.Remedies("use the images that were annotated, without an EXIF orientation",
+			"divide the coordinates by the stated size, and "+set+boxes.Fractions))
 	// The model never sees the original's size, so it could not learn these.
 	checkUnit(a.resized, "this model's boxes and points are pixels of the resized image, and resizing moves them",
 		"unless they are already for that size or are no coordinates, name their unit"+text.Remedies("for the original's pixels, "+set+boxes.Pixels, "for 0 to 1000, "+set+boxes.Thousandths))

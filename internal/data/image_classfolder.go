@@ -37,10 +37,10 @@ func (s Settings) listClassFolder(dir string, w *walker, use dataset.Use, log fu
 	texts := slices.DeleteFunc(slices.Clone(w.files), func(f file) bool { return isBookkeeping(f.path) })
 	keepsText := s.choseText() || s.MinKept == 0 // a stored run may have trained on notes
 	unnamed, others := sortOtherFiles(dir, w.others)
-	media, noun := slices.Concat(w.images, unnamed), "image"
-	if videos := w.videos(); len(videos) > len(media) {
+	media, otherMedia, noun := slices.Concat(w.images, unnamed), w.videos(), "image"
+	if len(otherMedia) > len(media) {
 		others = append(slices.DeleteFunc(others, videofile.HasExtension), media...)
-		media, noun = videos, "video"
+		media, otherMedia, noun = otherMedia, media, "video"
 	}
 	if len(texts) > 0 && (keepsText || !areNotesBeside(texts, media)) {
 		return nil, cmp.Or(s.checkTextsWithoutMedia(dir, texts, w, log), s.checkOnlyNotes(dir, w))
@@ -76,7 +76,48 @@ func (s Settings) listClassFolder(dir string, w *walker, use dataset.Use, log fu
 	if slices.ContainsFunc(chosen.names, wasLeftOut) {
 		list.correction = contentCorrection
 	}
-	return []file{list}, cmp.Or(err, s.checkKeptImages(dir, chosen), s.checkClassNames(dir, chosen.names))
+	return []file{list}, cmp.Or(err, s.checkKeptImages(dir, chosen), s.checkClassNames(dir, chosen.names),
+		s.checkOtherMedium(noun, media, otherMedia), s.checkCompanions(dir, chosen.names))
+}
+
+// checkOtherMedium stops if too many files are left out because the folder has both images and videos. Thumbnails do not count.
+func (s Settings) checkOtherMedium(noun string, read, others []string) error {
+	stems := stemsOf(read)
+	others = slices.DeleteFunc(slices.Clone(others), func(p string) bool { return noun == "video" && stems[stemOf(p)] })
+	kept := float64(len(read)) / float64(len(read)+len(others))
+	if len(others) <= toleratedRows || !s.checksFiles() || s.keepsEnough(kept) {
+		return nil
+	}
+	problem := fmt.Sprintf("%d of %s would be left out, such as %s, because only the %ss are read",
+		len(others), text.Count(len(read)+len(others), "file"), others[0], noun)
+	return s.lossError(problem, "list all in a metadata.jsonl with the columns file_name and label", kept)
+}
+
+// checkCompanions stops if many files are named after another, as 7_mask.png is. They are masks or copies, and no examples.
+func (s Settings) checkCompanions(dir string, names []string) error {
+	stems := stemsOf(names)
+	companions := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		stem := stemOf(name)
+		at := strings.LastIndexAny(stem, "_-")
+		return at < 0 || strings.ContainsAny(stem[at:], digits+"/") || !stems[stem[:at]]
+	})
+	if len(companions) <= toleratedRows || 5*len(companions) < len(names) || !s.checksFiles() {
+		return nil
+	}
+	problem := fmt.Sprintf("%d of %s seem to be masks or copies of others, such as %s",
+		len(companions), text.Count(len(names), "file"), filepath.Join(dir, companions[0]))
+	return Refusal(AllowUnusedData, problem+text.Remedies("move them out of the folder",
+		"list the examples in a metadata.jsonl with the columns file_name and label"))
+}
+
+func stemOf(name string) string { return strings.TrimSuffix(name, path.Ext(name)) }
+
+func stemsOf(names []string) map[string]bool {
+	stems := make(map[string]bool, len(names))
+	for _, name := range names {
+		stems[stemOf(name)] = true
+	}
+	return stems
 }
 
 // listUnlabelled returns rows that have only the paths of media, in the column noun.

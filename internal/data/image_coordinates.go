@@ -271,7 +271,7 @@ func (r columnReport) reportConversion(a boxAudit, total int) {
 	a.leftInPrompt.report(r.log, "warning: examples and unclear numbers in a prompt are not converted", of,
 		"if they are on the image, write them in a row's user message as "+qwenNotation)
 	if r.TrainsOnPrompts && !r.settings.BuiltinRewards && unit != modelUnit {
-		rowWidth := map[string]string{boxes.Pixels: " * image_sizes[i][0][0]", boxes.Thousandths: " * 1000"}[unit]
+		rowWidth := map[string]string{boxes.Pixels: " * image_sizes[i][0][0]", boxes.Thousandths: " * 1000", boxes.Percent: " * 100"}[unit]
 		r.log("warning: Python rewards see two units: replies are in %s, but the row's columns stay in %s; convert an x of completion i with x%s / %s, and a y likewise. "+
 			"The arguments image_sizes and resized_sizes have the [width, height] of each image; verl's extra_info and EasyR1's reward_input have those of one completion", modelUnit, unit, rowWidth, modelWidth)
 	}

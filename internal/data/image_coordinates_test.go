@@ -46,7 +46,10 @@ func TestCoordinatesFollowTheModel(t *testing.T) {
 		}
 		s, o := coordinateSettings(t, family, "", row(want))
 		byHand, _ := openLogged(t, s, o)
-		for unit, box := range map[string]string{"pixels": "[10, 10, 40, 15]", "thousandths": "[250, 500, 1000, 750]", "fractions": "[0.25, 0.5, 1.0, 0.75]"} {
+		for unit, box := range map[string]string{
+			"pixels": "[10, 10, 40, 15]", "thousandths": "[250, 500, 1000, 750]",
+			"percent": "[25, 50, 100, 75]", "fractions": "[0.25, 0.5, 1.0, 0.75]",
+		} {
 			s, o := coordinateSettings(t, family, unit, row(box))
 			d, log := openLogged(t, s, o)
 			if d.Fingerprint != byHand.Fingerprint || !strings.Contains(log, "in 1 of 2 rows; 1 have none") || !strings.Contains(log, "are not converted in 1 of 2 rows") {

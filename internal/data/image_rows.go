@@ -23,10 +23,10 @@ type ImageSettings struct {
 	MaxTokens   int    `yaml:"max_tokens" default:"1024" min:"1" help:"Tokens per image; a larger image is scaled down. The model's own limit applies if it is lower."`
 	MinTokens   int    `yaml:"min_tokens" json:",omitempty" default:"0" min:"0" help:"A smaller image is enlarged to at least this many tokens; 0 keeps the model's minimum. The export keeps it."`
 	Column      string `yaml:"column" help:"Column or dotted path with each row's image or list of images; or several, separated by commas. Without <image> tags or image parts, they go before the first user message. Rows without it use the column images or image, and only if a tag or part refers to it."`
-	Root        string `yaml:"root" input:"images" resume:"content" help:"Directory that relative image paths start at, and that no path may leave; empty uses the folder of each data file, and its folders images and videos. For rows in a folder such as test, train/images stands for test/images."`
+	Root        string `yaml:"root" input:"images" resume:"content" help:"Directory that relative image paths start at, and that no path may leave; empty uses the folder of each data file, and its folders images and videos. For rows in a folder such as test, or in test.csv beside it, train/images stands for test/images."`
 	LinkTarget  string `yaml:"link_target" resume:"content" help:"A directory outside the root that symbolic links below the root may lead into, such as one on another disk."`
 	StripPrefix string `yaml:"strip_prefix" resume:"free" help:"A directory to remove from the start of image paths, such as that of another machine. The rest starts at the root."`
-	Coordinates string `yaml:"coordinates" help:"Unit of the rows' boxes and points, which are then converted to the model's: pixels of the upright original, thousandths or fractions. Empty converts nothing."`
+	Coordinates string `yaml:"coordinates" help:"Unit of the rows' boxes and points, which are then converted to the model's: pixels of the upright original, thousandths, percent or fractions. Empty converts nothing."`
 
 	// ModelDir and Vocab are no keys of a configuration; see Settings.ForImages.
 	ModelDir string `yaml:"-" json:"-"`
@@ -226,7 +226,9 @@ func (p *pass) placeImages(d *document, column string, listed []imageref.Source)
 func (x *decoder) imageRoot(f *file) imageref.Root {
 	s, folder := x.settings.Images, filepath.Dir(f.path)
 	if s.Root != "" {
-		folder = imageref.ForSplit(s.Root, folder)
+		if folder = imageref.ForSplit(s.Root, folder); folder == s.Root { // test.csv may stand beside a folder test
+			folder = imageref.ForSplit(s.Root, stemOf(f.path))
+		}
 	}
 	return imageref.Root{Dir: cmp.Or(f.imageDir, folder), LinkTarget: s.LinkTarget, StripPrefix: s.StripPrefix, IsDefault: s.Root == ""}
 }

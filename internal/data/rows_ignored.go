@@ -38,6 +38,7 @@ type rowHints struct {
 	splits      map[string]splitValues // by the column of images, and by each unread one
 	firstCopy   map[string]string      // of each image that Roboflow has exported, by its original's name
 	augmented   int                    // rows with another copy of such an image
+	media       mediaHints
 }
 
 type splitValues struct{ training, heldOut bool }
@@ -49,6 +50,9 @@ func (a *columnAudit) addHints(cells chat.Columns, d *document) {
 	}
 	if d.images == nil && a.readsImages && slices.ContainsFunc(d.Chat.Messages, expectsMedia) {
 		a.count(missingMedia)
+	}
+	if a.readsImages {
+		a.hints.media.add(cells, a.read, d)
 	}
 	if output := cells.Get("output"); !a.templated && output.IsArray() && areTwoSentences(output.Array()) {
 		a.hints.answerPairs++
@@ -118,6 +122,7 @@ func (r columnReport) reportHints(f file, a *columnAudit) {
 	if f.validation || r.settings.Holdout == holdOutAll || !r.settings.checksFiles() || a.rows < minRows {
 		return
 	}
+	r.reportMediaHints(a)
 	if 10*a.hints.answerPairs >= 9*a.rows {
 		r.gate(AllowUnusedData)(`warning: %s: column "output" seems to have a chosen and a rejected answer, which would be trained as one list%s`,
 			f.path, text.Remedies("for DPO, use gofsdp init --prompt-column instruction --answer-column output.0 --rejected-column output.1",

@@ -293,8 +293,8 @@ func (s Settings) Check() []error {
 			bad("include", "%q: patterns match the file's name alone; leave out the directory", p)
 		}
 	}
-	if unit := s.Images.Coordinates; !slices.Contains([]string{"", boxes.Pixels, boxes.Thousandths, boxes.Fractions}, unit) {
-		bad("images.coordinates", "%q is not a unit; use pixels, thousandths or fractions", unit)
+	if unit := s.Images.Coordinates; !slices.Contains([]string{"", boxes.Pixels, boxes.Thousandths, boxes.Percent, boxes.Fractions}, unit) {
+		bad("images.coordinates", "%q is not a unit; use pixels, thousandths, percent or fractions", unit)
 	}
 	if s.Images.MaxTokens < 0 {
 		bad("images.max_tokens", "%d is negative", s.Images.MaxTokens)

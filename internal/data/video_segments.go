@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
@@ -22,6 +24,7 @@ var (
 	timeName = lazyregexp.New(`^((video|clip|segment|time|frame) )?(start|begin|end|stop)( (time|timestamp|frame|secs?|seconds?|s|ms))?$`)
 	spanName = lazyregexp.New(`^(timestamps?|segments?|span|window)$`)
 	timeText = lazyregexp.New(`\d+([.:]\d+)*`)
+	spanText = lazyregexp.New(`^(\d+(?:[.:]\d+)+) ?- ?(\d+(?:[.:]\d+)+)$`)
 )
 
 // segmentColumn returns an unread column that seems to give the times of a part of the row's video, or "".
@@ -36,7 +39,12 @@ func segmentColumn(cells chat.Columns, isRead func(column string) bool, d *docum
 		name, value := strings.Join(chat.NameWords(c.Name), " "), c.Value.String()
 		isTime := timeName.MatchString(name) && len(value) <= maxTimeBytes
 		isSpan := spanName.MatchString(name) && (c.Value.IsArray() || c.Value.IsObject())
-		if !isTime && !isSpan || isRead(c.Name) {
+		if isRead(c.Name) {
+			continue
+		} else if !isTime && !isSpan {
+			if start, end := spanIn(c.Value); isPartOfVideo(start, end, d) {
+				times, column = append(times, start, end), cmp.Or(column, c.Name)
+			}
 			continue
 		}
 		for _, time := range timeText.FindAllString(value, -1) {
@@ -54,6 +62,38 @@ func segmentColumn(cells chat.Columns, isRead func(column string) bool, d *docum
 		}
 	}
 	return column
+}
+
+// spanIn returns the times in a value such as "2.1-5.3" or {"start": 2, "end": 5}, or zeros.
+func spanIn(v gjson.Result) (start, end float64) {
+	if m := spanText.FindStringSubmatch(v.Str); m != nil {
+		start, _ = parseTime(m[1])
+		end, _ = parseTime(m[2])
+		return start, end
+	}
+	var times []float64
+	for key, member := range v.ForEach {
+		if v.IsObject() && timeName.MatchString(strings.Join(chat.NameWords(key.Str), " ")) {
+			seconds, _ := parseTime(member.String())
+			times = append(times, seconds)
+		}
+	}
+	if len(times) != 2 {
+		return 0, 0
+	}
+	return slices.Min(times), slices.Max(times)
+}
+
+// isPartOfVideo reports whether a span fits a row's video, and is clearly shorter. One that tells where a clip was cut from is not.
+func isPartOfVideo(start, end float64, d *document) bool {
+	const maxShare = 0.8
+	return start < end && slices.ContainsFunc(d.images, func(m rowImage) bool {
+		if m.Video == nil {
+			return false
+		}
+		seconds := float64(m.Video.Length) / m.Video.Rate
+		return end <= seconds && end-start < maxShare*seconds
+	})
 }
 
 // hasTimes reports whether a text has a number for each of the times, in any notation and perhaps rounded.

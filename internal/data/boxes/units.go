@@ -10,6 +10,7 @@ import (
 const (
 	Pixels      = "pixels" // of the upright original
 	Thousandths = "thousandths"
+	Percent     = "percent"
 	Fractions   = "fractions"
 )
 
@@ -21,6 +22,8 @@ func ExtentOf(unit string, width, height int) Extent {
 	switch unit {
 	case Thousandths:
 		return Extent{Range, Range}
+	case Percent:
+		return Extent{100, 100}
 	case Fractions:
 		return Extent{1, 1}
 	}

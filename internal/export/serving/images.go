@@ -50,7 +50,8 @@ def convert_back(x, y, path):
 
 // extentCode has the extent of the image at path, by unit.
 var extentCode = map[string]string{
-	boxes.Pixels: "ImageOps.exif_transpose(Image.open(path)).size", boxes.Thousandths: "1000, 1000", boxes.Fractions: "1, 1",
+	boxes.Pixels: "ImageOps.exif_transpose(Image.open(path)).size", boxes.Thousandths: "1000, 1000",
+	boxes.Percent: "100, 100", boxes.Fractions: "1, 1",
 }
 
 func (m Model) writeBoxNote(p *page) {

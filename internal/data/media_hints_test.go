@@ -1,0 +1,113 @@
+package data
+
+import (
+	"bytes"
+	"fmt"
+	"image"
+	"image/color/palette"
+	"image/gif"
+	"strings"
+	"testing"
+
+	"github.com/gofsdp/gofsdp/internal/testutil/hubmodel"
+)
+
+func gifOf(t *testing.T, frames int) string {
+	var g gif.GIF
+	for range frames {
+		g.Image, g.Delay = append(g.Image, image.NewPaletted(image.Rect(0, 0, 8, 8), palette.Plan9)), append(g.Delay, 10)
+	}
+	var out bytes.Buffer
+	must(t, gif.EncodeAll(&out, &g))
+	return out.String()
+}
+
+func TestRowsThatMisdescribeTheirMediaStopTheRun(t *testing.T) {
+	o := videoOptions(t, "qwen3_vl")
+	files := map[string]string{"moving.gif": gifOf(t, 3), "still.gif": gifOf(t, 1), "large.png": string(hubmodel.PNG(200, 200, 0))}
+	for i := range 4 {
+		for k, name := range []string{"mixed/img_%d.png", "mixed/flow_%d.png", "clip/img_%d.png"} {
+			files[fmt.Sprintf(name, i)] = string(hubmodel.PNG(8, 8, uint64(10*k+i)))
+		}
+	}
+	about := func(image, answer, columns string) string {
+		return withColumns(turnsRow("<image>q#", answer), fmt.Sprintf(`"images": [%q]%s`, image, columns))
+	}
+	clip := func(folder, answer, columns string) string {
+		return withColumns(turnsRow("<video>q#", answer), fmt.Sprintf(`"videos": [%q]%s`, folder, columns))
+	}
+	const box, point = `{"bbox_2d": [1, 1, 6, 4]}`, `<point x="12.5" y="80.1">`
+	for _, c := range []struct{ name, unit, rows, want string }{
+		{"blank cell", "", about("A.png", "a", "") + turnsRow("q#", "b") + "\n", "is asked without one"},
+		{"text beside images", "", about("A.png", "a", "") + turnsRow("r#", "b") + "\n", ""},
+		{"animation", "", about("moving.gif", "a", ""), "animated GIFs"},
+		{"still GIF", "", about("still.gif", "a", ""), ""},
+		{"PDF", "", withColumns(turnsRow("Total?", "a#"), `"file": "#.pdf"`), "different PDF files"},
+		{"PDF as a source", "", withColumns(turnsRow("q#", "a"), `"file": "#.pdf"`), ""},
+		{"all answers", "", about("A.png", `["a", "b"]`, `, "answers": ["a", "b"]`), "answers.0"},
+		{"one answer", "", about("A.png", "a", `, "answers": ["a", "b"]`), ""},
+		{"two series", "", clip("mixed", "a", ""), "read as one video"},
+		{"other rate", "", clip("clip", "[0, 1]", `, "fps": 1`), "another frame rate"},
+		{"same rate", "", clip("clip", "[0, 1]", `, "fps": 2`), ""},
+		{"rate without times", "", clip("clip", "a", `, "fps": 30`), ""},
+		{"span as text", "", clip("clip", "a", `, "ts": "0.5-1.5"`), "seems to mark a segment"},
+		{"span in an object", "", clip("clip", "a", `, "meta": {"start": 0.5, "end": 1.5}`), "seems to mark a segment"},
+		{"origin of a clip", "", clip("clip", "a", `, "meta": {"start": 60, "end": 62}`), ""},
+		{"other size", "pixels", about("C.png", box, `, "width": 24, "height": 16`), "24x16 for 12x8"},
+		{"turned", "pixels", about("C.png", box, `, "width": 8, "height": 12`), "8x12 for 12x8"},
+		{"same size", "pixels", about("C.png", box, `, "width": 12, "height": 8`), ""},
+		{"size of the box", "pixels", about("C.png", box, `, "width": 5, "height": 3`), ""},
+		{"percent", "", about("large.png", point, ""), "coordinates=percent"},
+		{"named percent", "percent", about("large.png", point, ""), ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var rows strings.Builder
+			for i := range 10 {
+				rows.WriteString(strings.ReplaceAll(c.rows, "#", fmt.Sprint(i)))
+			}
+			s := imageSettings(t, o, "a.jsonl", rows.String())
+			for name, content := range files {
+				writeBeside(t, s, name, content)
+			}
+			s.Images.Coordinates, s.Images.MaxTokens, s.MinKept, s.SequenceLength = c.unit, 9, 0.95, 256
+			_, err := Open(t.Context(), s, o)
+			if c.want == "" {
+				must(t, err)
+			} else {
+				wantError(t, err, c.want)
+			}
+		})
+	}
+}
+
+func TestClassFolderWithMasksOrBothMediaStopsTheRun(t *testing.T) {
+	for other, want := range map[string]string{
+		"%d_mask.png": "masks or copies", "%d.mp4": "only the images are read", "%d_2.png": "", "more_%d.png": "",
+	} {
+		files := map[string]string{}
+		for i := range 10 {
+			for _, class := range []string{"d/cat/", "d/dog/"} {
+				files[fmt.Sprintf("%s%d.png", class, i)], files[class+fmt.Sprintf(other, i)] = testImages["A.png"], testImages["B.png"]
+			}
+		}
+		_, err := newCorpus(t.Context(), tolerantSettings(t, files), nil, nil)
+		if want == "" {
+			must(t, err)
+		} else {
+			wantError(t, err, want)
+		}
+	}
+}
+
+func TestFileOfASplitUsesTheFolderOfItsName(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, name := range []string{"train/a.png", "test/a.png"} {
+		writeBeside(t, Settings{Path: []string{"train.csv"}}, name, testImages["A.png"])
+	}
+	x := &decoder{settings: Settings{Images: ImageSettings{Root: "train"}}}
+	for name, want := range map[string]string{"train.csv": "train", "test.csv": "test", "val.csv": "train"} {
+		if got := x.imageRoot(&file{path: name}).Dir; got != want {
+			t.Errorf("%s has its images in %s, want %s", name, got, want)
+		}
+	}
+}
