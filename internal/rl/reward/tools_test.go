@@ -264,7 +264,7 @@ func TestRunningToolReportsProgressAndStopsOnCancel(t *testing.T) {
 }
 
 const environments = `
-import asyncio, random
+import asyncio, functools, random
 def shared() -> str:
     "A standalone tool."
 class Counter:
@@ -295,6 +295,7 @@ class Counter:
 class Plain:
     def reset(self, kind=None, **row):
         assert "environment" not in row
+        if kind == "chat": return [{"role": "user", "content": "hi"}]
         return {"image": [{"type": "image", "image": 1}], "number": 3, None: [{"type": "text", "text": "hi"}]}[kind]
 class NoReset: pass
 class Undocumented(Plain):
@@ -302,7 +303,11 @@ class Undocumented(Plain):
 class Clash(Plain):
     def shared(self): "Doc."
 BOTH = {"counter": Counter, "plain": lambda: Plain()}
-NUMBER = 3
+NUMBER, ONE, PARTIAL = 3, Plain(), functools.partial(shared)
+def single(): return ONE
+def stream():
+    "Doc."
+    yield "text"
 def untyped(x): "Doc."
 def undescribed(x: int): "Doc."
 def forward(x: "Missing"): "Doc."
@@ -375,11 +380,19 @@ func TestEnvironmentDictionary(t *testing.T) {
 		`{"environment": "shop"}`:                    `q.jsonl:1: .* but it is "shop"`,
 		`{"environment": "counter"}`:                 "q.jsonl:1: its parameter 'start' is not a column",
 		`{"environment": "plain", "kind": "image"}`:  "q.jsonl:1: it returned an image",
+		`{"environment": "plain", "kind": "chat"}`:   "q.jsonl:1: it returned .*role.*; expected text or None",
 		`{"environment": "plain", "kind": "number"}`: "q.jsonl:1: it returned 3; expected text or None",
 	} {
 		_, err := s.Reset(t.Context(), []Start{{Where: "q.jsonl:1", Row: row}})
 		wantError(t, err, want)
 	}
+}
+
+func TestEpisodesCannotShareInstance(t *testing.T) {
+	enterProject(t, map[string]string{"e.py": environments})
+	s := open(t, Options{Environment: "e.py:single", Output: io.Discard})
+	_, err := s.Reset(t.Context(), []Start{{Row: "{}"}, {Row: "{}"}})
+	wantError(t, err, "two episodes got the same instance")
 }
 
 func TestInvalidToolsAndEnvironments(t *testing.T) {
@@ -391,6 +404,8 @@ func TestInvalidToolsAndEnvironments(t *testing.T) {
 		"e.py:absent":      "does not define absent",
 		"e.py:shared":      "another tool is also named shared",
 		"e.py:Plain":       "name a function, or use environment_factory",
+		"e.py:PARTIAL":     "name a function",
+		"e.py:stream":      "the tool stream is a generator",
 		"e.py:untyped":     "its argument x has no type hint",
 		"e.py:forward":     "name 'Missing' is not defined; import that name outside TYPE_CHECKING",
 		"e.py:undescribed": "its docstring does not describe x",

@@ -54,14 +54,21 @@ def image_url(part: Any) -> str | None:
     return "data:;base64," + base64.b64encode(part).decode() if isinstance(part, bytes) else str(part)
 
 
+def block_text(part: Any) -> Any:
+    return part.get("text") if isinstance(part, dict) and part.get("type") == "text" else None
+
+
+def are_text_blocks(value: Any) -> bool:
+    return isinstance(value, list) and bool(value) and all(isinstance(block_text(part), str) for part in value)
+
+
 def to_text(value: Any, allows_images: bool) -> str | None:
     """Converts a result, which may be a list of content blocks. It returns None for an image that is not allowed."""
     parts = value if isinstance(value, list) else [value]
     urls = [None] if isinstance(value, dict) else [image_url(part) for part in parts]
-    texts = [part.get("text") if isinstance(part, dict) and part.get("type") == "text" else None for part in parts]
+    texts = [block_text(part) for part in parts]
     if all(url is None for url in urls):
-        are_blocks = isinstance(value, list) and value and all(isinstance(text, str) for text in texts)
-        return ("".join(map(str, texts)) if are_blocks else str(value)).replace(IMAGE_MARK, "")
+        return ("".join(map(str, texts)) if are_text_blocks(value) else str(value)).replace(IMAGE_MARK, "")
     if not allows_images:
         return None
     content = ""
@@ -131,7 +138,8 @@ class Reset(Call):
         self.value = "" if value is None else to_text(value, self.allows_images)
         if self.value is None:
             raise RewardError("it returned an image; set train.grpo.max_episode_images, or return text")
-        if not isinstance(value, (str, list, type(None))) and IMAGE_MARK not in self.value:
+        is_text = value is None or isinstance(value, str) or are_text_blocks(value)
+        if not is_text and IMAGE_MARK not in self.value:
             raise RewardError("it returned {}; expected text or None", reprlib.repr(value))
         self.check(self.episode.instance)
 
@@ -269,6 +277,8 @@ class Environments:
         else:
             constructor = Call("__init__", next(self.seeds), request["timeout"], protected=True)
             self.scheduler.complete(constructor, self.factories[key])
+            if constructor.value is not None and any(e.instance is constructor.value for e in self.episodes):
+                raise RewardError("two episodes got the same instance, and would share its state; create one per call")
             episode.instance, constructor.value = constructor.value, None
             if episode.instance is not None:
                 self.count(+1)

@@ -86,6 +86,8 @@ class ToolCall(Call):
 
 
 def describe(name: str, function: Function) -> Result:
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise RewardError("the tool {} is a generator, whose code a call would not run; return its result", name)
     try:
         return describe_tool(name, function)
     except SchemaError as error:
@@ -125,7 +127,7 @@ class Toolbox:
 
     def load_tool(self, request: messages.LoadToolRequest) -> Result:
         name, function = self.worker.importer.import_object(request)
-        if not inspect.isroutine(function):
+        if not inspect.isroutine(function) or not hasattr(function, "__name__"):  # a partial has no name
             raise RewardError("{} is {}; name a function, or use environment_factory", name, reprlib.repr(function))
         if function.__name__ in self.tools:
             raise RewardError("another tool is also named {}; rename or remove one of them", function.__name__)
