@@ -39,6 +39,7 @@ func TestRewardClaimRules(t *testing.T) {
 		"small drift":         {func(_, a reward) { a.Replies.SampleRewards["same"] = 1.01 }, shown, ""},
 		"some unscored":       {func(_, a reward) { a.Replies.Scored = 40 }, shown, "on 40 held-out prompts"},
 		"outage":              {func(_, a reward) { a.TooManyFailed = true }, notTested, "episodes failed"},
+		"reward evaded":       {func(_, a reward) { a.Replies.ScoredByFunction["length"] = 50 }, notShown, "length scores fewer replies"},
 		"most unscored":       {func(b, a reward) { b.Replies.Scored, a.Replies.Scored = 2, 2 }, notShown, "The other 98 had no score"},
 		"one scored":          {func(_, a reward) { a.Replies.Scored = 1 }, notTested, "Too few"},
 		"constant reply":      {func(_, a reward) { a.Replies.ConstantAnswer = 0.8 }, notShown, "0.8000 of the best constant reply"},

@@ -29,6 +29,8 @@ func TestHeadlinePrefersTheMostDirectMeasure(t *testing.T) {
 	check("reward accuracy of 75.0% on the held-out pairs (baseline 50.0%)")
 	run.GRPO = record.GRPO{Before: reward(0.1), After: reward(0.7), Exported: reward(0.6)}
 	check("mean reward of 0.6000 on 20 held-out prompts, from 0.1000 at step 0")
+	run.GRPO.Exported.Replies = &record.HeldOutReplies{Scored: 2}
+	check("mean reward of 0.6000 on 2 of 20 held-out prompts, from 0.1000 at step 0")
 	run.Task = &record.Task{Examples: 55, Score: record.TaskScore{Accuracy: 0.8, Interval: [2]float64{0.7, 0.9}}}
 	run.Task.Before, run.Task.MajorityBaseline = &record.TaskScore{}, 0.1
 	check("accuracy of 80.0% on 55 examples, from 0.0% before training (95% CI 70.0% to 90.0%; baseline 10.0%)")

@@ -38,6 +38,9 @@ func HeadlineOf(run *record.Run) *Headline {
 	}
 	if after := cmp.Or(run.GRPO.Exported, run.GRPO.After); after != nil {
 		h := &Headline{Metric: MeanReward, Value: after.Metrics["reward"], On: text.Count(after.Prompts, "held-out prompt")}
+		if after.Replies != nil && after.Replies.Scored < after.Prompts {
+			h.On = fmt.Sprintf("%d of %s", after.Replies.Scored, h.On)
+		}
 		if before := run.GRPO.Before; before != nil {
 			h.Before, h.BeforeStep = new(before.Metrics["reward"]), before.Step
 		}

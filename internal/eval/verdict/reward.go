@@ -18,6 +18,8 @@ const (
 	minClaimPrompts = 6
 	roundingError   = 1e-9
 	answerReward    = "answer"
+	// maxUnscoredShare of the prompts may lose a function's score by chance, as when a judge times out.
+	maxUnscoredShare = 0.2
 )
 
 // MeanReward is the mean of a reward over the held-out prompts that it scored.
@@ -103,6 +105,7 @@ func JudgeReward(r *record.Run, note string) Finding {
 		evidence += fmt.Sprintf(" The other %d had no score.", after.Prompts-prompts)
 	}
 	fallen, fallNote := fallenRewards(r, before, after)
+	evaded := evadedReward(r, before, after)
 	unchanged, drift := compareReplies(before.Replies, after.Replies)
 	leaked, leakNote := Leakage(r.Data.LeakedHeldOutRows, after.Prompts, "held-out prompt")
 	evidence += fallNote + note + leakNote
@@ -118,6 +121,9 @@ func JudgeReward(r *record.Run, note string) Finding {
 		return noGain(r, evidence, gain < -margin, unchanged)
 	case slices.Contains(fallen, answerReward):
 		return withhold("", "Read the replies: the model earns the other rewards with wrong answers. Lower their weights in train.grpo.reward_weights, or make them stricter.")
+	case evaded != "":
+		return withhold(fmt.Sprintf(" The reward %s scores fewer replies than before training.", evaded),
+			"Read the replies that got None, and return a low score for them instead.")
 	case drift > roundingError && gain-drift <= margin+roundingError:
 		return withhold(fmt.Sprintf(" Replies that did not change gained %.4f too.", drift), stepDependent)
 	case prompts < minClaimPrompts:
@@ -169,6 +175,18 @@ func fallenRewards(r *record.Run, before, after *record.HeldOutReward) (names []
 		}
 	}
 	return names, note
+}
+
+// evadedReward returns a function that no longer scores many of the prompts that it did, or "". The two means are then not comparable.
+func evadedReward(r *record.Run, before, after *record.HeldOutReward) string {
+	for _, name := range r.GRPO.Rewards {
+		from, _ := functionReward(before, name)
+		to, _ := functionReward(after, name)
+		if float64(from.Prompts-to.Prompts) > maxUnscoredShare*float64(after.Prompts) {
+			return name
+		}
+	}
+	return ""
 }
 
 // compareReplies reports whether two evaluations had the same replies. drift is the mean gain of the

@@ -85,7 +85,7 @@ func (t *Trainer) sampleRound(ctx context.Context, r *Rollout, round int, budget
 	t.step.generating += time.Since(began)
 
 	t.Phase("reward")
-	scores, err := t.scoreAt(ctx, e, r.First, len(r.scores.Rewards), sampled, episodes)
+	scores, err := t.scoreAt(ctx, e, r.First, len(r.prompts), t.NumGenerations, sampled, episodes)
 	if err != nil {
 		return err
 	}

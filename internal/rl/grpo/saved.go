@@ -222,7 +222,7 @@ func (t *Trainer) Restore(description []byte, read func(tensor string, dst []flo
 	}
 	for i := range r.replaced {
 		if columns := saved.Replaced[r.First+i]; len(columns) > 0 {
-			r.replaced[i] = t.newScores(mapCells(columns, math.Float64frombits))
+			r.replaced[i] = t.newScores(mapCells(columns, math.Float64frombits), t.NumGenerations)
 		}
 	}
 	r.user.restored = t.Advantages != ""
@@ -231,7 +231,7 @@ func (t *Trainer) Restore(description []byte, read func(tensor string, dst []flo
 		if len(columns) == failed+len(t.functions.Names()) { // from a release in which no episode could fail
 			columns = slices.Insert(columns, failed, make([]float64, len(columns[0])))
 		}
-		r.scores = t.newScores(columns)
+		r.scores = t.newScores(columns, t.NumGenerations)
 	}
 	restore := t.restoreTurns
 	if t.Episode != "" {

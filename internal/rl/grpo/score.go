@@ -48,19 +48,14 @@ type Scores struct {
 }
 
 // newScores splits a table that has the columns of counts, and then one for each reward function.
-func (g *Grader) newScores(columns [][]float64) Scores {
+func (g *Grader) newScores(columns [][]float64, groupSize int) Scores {
 	names := g.functions.Names()
 	s := Scores{counts: columns[:len(columns)-len(names)], ByFunction: columns[len(columns)-len(names):]}
-	weights, row := g.RewardWeights, make([]float64, len(names))
+	weights := g.RewardWeights
 	if len(weights) > 0 && len(weights) < len(names) {
 		weights = append(slices.Clip(weights), 1) // of get_reward
 	}
-	for i := range columns[0] {
-		for f := range row {
-			row[f] = s.ByFunction[f][i]
-		}
-		s.Rewards = append(s.Rewards, rollout.Reward(row, weights))
-	}
+	s.Rewards = rollout.GroupRewards(s.ByFunction, weights, groupSize)
 	return s
 }
 
@@ -108,12 +103,14 @@ func (s Scores) Append(more Scores) Scores {
 // ranks get an episode.CodeError, decode.ErrNotFinite or a context error together. It sets the Failure of episodes
 // whose get_reward fails.
 func (g *Grader) Score(ctx context.Context, e *fsdp.Engine, step, groups, groupSize int, episodes []episode.Episode) (Scores, error) {
-	return g.scoreAt(ctx, e, step, groups*groupSize, OwnIndexes(e.Plan, groups, groupSize), episodes)
+	return g.scoreAt(ctx, e, step, groups, groupSize, OwnIndexes(e.Plan, groups, groupSize), episodes)
 }
 
-// scoreAt is Score for episodes with these indexes among n. An index that no rank has gets zeros.
-func (g *Grader) scoreAt(ctx context.Context, e *fsdp.Engine, step, n int, indexes []int, episodes []episode.Episode) (Scores, error) {
-	notFinite := 0.0
+// scoreAt is Score for episodes with these indexes among those of the groups. An index that no rank has gets zeros.
+func (g *Grader) scoreAt(
+	ctx context.Context, e *fsdp.Engine, step, groups, groupSize int, indexes []int, episodes []episode.Episode,
+) (Scores, error) {
+	n, notFinite := groups*groupSize, 0.0
 	for i := range episodes {
 		if episodes[i].Err() != nil {
 			notFinite++
@@ -153,7 +150,7 @@ func (g *Grader) scoreAt(ctx context.Context, e *fsdp.Engine, step, n int, index
 	if err := e.Sum(table); err != nil { // exact, since one rank has each episode
 		return Scores{}, fmt.Errorf("exchanging rewards: %w", err)
 	}
-	s := g.newScores(columns)
+	s := g.newScores(columns, groupSize)
 	if s.logged, err = gatherLogged(e, logged, loggedSizes); err != nil {
 		return Scores{}, fmt.Errorf("exchanging the values of log_metric: %w", err)
 	}

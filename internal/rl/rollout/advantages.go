@@ -31,6 +31,33 @@ func Reward(scores, weights []float64) float64 {
 	return sum
 }
 
+// GroupRewards returns the Reward of each completion, from scores by function and completion. A group is groupSize
+// consecutive completions. A missing score counts as 0, as in TRL, or as the function's lowest weighted score in the
+// group if that is negative. Otherwise a model would learn to write replies that a penalty cannot score.
+func GroupRewards(scores [][]float64, weights []float64, groupSize int) (rewards []float64) {
+	row := make([]float64, len(scores))
+	for i := range scores[0] {
+		penalty := 0.0
+		for f := range row {
+			if row[f] = scores[f][i]; !math.IsNaN(row[f]) {
+				continue
+			}
+			weight, lowest := 1.0, 0.0
+			if len(weights) > 0 {
+				weight = weights[f]
+			}
+			for _, score := range scores[f][i-i%groupSize:][:groupSize] {
+				if weight*score < lowest {
+					lowest = weight * score
+				}
+			}
+			penalty += lowest
+		}
+		rewards = append(rewards, Reward(row, weights)+penalty)
+	}
+	return rewards
+}
+
 // MeanStd returns the mean and the sample standard deviation of the values that are not NaN. Values
 // that tie have a deviation of exactly 0. The mean of none, and the deviation of fewer than two, is NaN.
 func MeanStd(values []float64) (mean, std float64) {

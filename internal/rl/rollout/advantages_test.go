@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"fmt"
 	"math"
 	"slices"
 	"testing"
@@ -42,5 +43,18 @@ func TestRewardsThatDifferByRoundingTie(t *testing.T) {
 	group := []float64{Reward([]float64{0.1, 0.2}, nil), 0.3, math.NaN()}
 	if _, std := MeanStd(group); std != 0 || !slices.Equal(Advantages(group, 3, "group"), []float64{0, 0, 0}) {
 		t.Errorf("the deviation is %v, and the advantages are %v; want zeros", std, Advantages(group, 3, "group"))
+	}
+}
+
+func TestMissingScoreNeverBeatsScoredCompletion(t *testing.T) {
+	none := math.NaN()
+	scores := [][]float64{
+		{-1, none, 2, none, none, none, -1, none},
+		{1, 1, 1, 1, 1, 1, 1, none},
+	}
+	for weight, want := range map[float64]string{1: "[0 0 3 1 1 1 0 NaN]", -2: "[3 1 -3 -3 1 1 3 NaN]"} {
+		if got := fmt.Sprint(GroupRewards(scores, []float64{weight, 1}, 2)); got != want {
+			t.Errorf("weight %v: got %s, want %s", weight, got, want)
+		}
 	}
 }
