@@ -54,3 +54,15 @@ def verl(solution_str, ground_truth): return ground_truth == "72"
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestVerlGroundTruthFollowsAnswerColumn(t *testing.T) {
+	for row, want := range map[string]string{
+		`{"answer": "A", "ground_truth": "B"}`:                         `"B"`,
+		`{"answer": "lemon", "answer_idx": "A"}`:                       `"A"`,
+		`{"reward_model": {"ground_truth": ["A"]}, "answer_idx": "A"}`: `["A"]`,
+	} {
+		if _, got := (convention{Trainer: verl}).inputs(Completion{Row: row, Answer: "A"}); got != want {
+			t.Errorf("%s: got %s, want %s", row, got, want)
+		}
+	}
+}

@@ -30,7 +30,10 @@ var thinkPrefix = lazyregexp.New(`<think>\s*(</think>\s*)?$`)
 func (v convention) inputs(c Completion) (reply, groundTruth string) {
 	switch v.Trainer {
 	case verl:
-		return c.Transcript, c.groundTruth()
+		if gjson.Get(c.Row, "reward_model").Exists() || gjson.Get(c.Row, "ground_truth").String() != "" { // verl's own columns
+			return c.Transcript, c.groundTruth()
+		}
+		return c.Transcript, c.answerCell()
 	case easyR1:
 		return c.Transcript, c.answerCell()
 	case swift: // it counts the think block's opening as a part of the reply

@@ -99,7 +99,7 @@ func TestConventionInputs(t *testing.T) {
 		Transcript: "call, result, last", Verbatim: "<|box|>last",
 	}
 	for trainer, want := range map[string][2]string{
-		verl: {c.Transcript, `"other"`}, easyR1: {c.Transcript, "7"}, swift: {"<think>\n<|box|>last"},
+		verl: {c.Transcript, "7"}, easyR1: {c.Transcript, "7"}, swift: {"<think>\n<|box|>last"},
 	} {
 		if reply, truth := (convention{Trainer: trainer}).inputs(c); [2]string{reply, truth} != want {
 			t.Errorf("%s gets %q and %q, want %q", trainer, reply, truth, want)
