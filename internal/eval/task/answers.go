@@ -49,11 +49,12 @@ func (t *Task) beginReading(o Options, questions iter.Seq[*data.Question]) reply
 	t.keepsPlainText = !slices.ContainsFunc(t.tok.MissingBytes(), func(b byte) bool { return isPlain(rune(b)) })
 	f := o.format()
 	isAuto := f.pattern == nil && f.marker == ""
-	hasHashes, rows := isAuto, 0
+	hasHashes, expectsCalls, rows := isAuto, false, 0
 	solutions := make([]int, len(solutionMarkers))
 	for q := range questions {
 		hasHashes = hasHashes && gsm8kAnswer.MatchString(q.Answer)
-		f.calls = f.calls || q.Tools != "" || expectsCall(*q)
+		expectsCalls = expectsCalls || expectsCall(*q)
+		f.calls = f.calls || q.Tools != "" || expectsCalls
 		if rows++; isAuto && rows <= maxCheckedRows {
 			countSolution(solutions, q.Answer)
 		}
@@ -61,7 +62,7 @@ func (t *Task) beginReading(o Options, questions iter.Seq[*data.Question]) reply
 	i := slices.IndexFunc(solutions, func(n int) bool { return 10*n > 9*min(rows, maxCheckedRows) })
 	if hasHashes {
 		f.marker = score.Hashes
-	} else if i >= 0 && !f.calls {
+	} else if i >= 0 && !expectsCalls {
 		f.marker = solutionMarkers[i]
 	}
 	return f
@@ -182,6 +183,7 @@ func (t *Task) acceptEquivalents(x *example, f replyFormat, all *answerSurvey) {
 	} else if (f.marker == score.Phrase || f.marker == score.Line) && f.pattern == nil && !all.hasProse {
 		widen = func(a score.Answer) score.Answer { return a.ByValue().InProse() }
 	}
+	listed, isListed := listedCalls(x)
 	switch items := t.aliasesOf(*x); {
 	case x.ToolCalls != "":
 	case items != nil:
@@ -190,12 +192,30 @@ func (t *Task) acceptEquivalents(x *example, f replyFormat, all *answerSurvey) {
 			aliases = append(aliases, widen(parseAnswer(item)))
 		}
 		x.want = x.want.WithAliases(aliases)
-	case x.Tools != "" && !f.extracts() && (all.expectsCalls || score.IsSentence(x.Answer) || sentenceEnd.MatchString(x.Answer)):
+	case isListed: // a model may make these calls, or have been trained to print the list
+		x.want = x.want.WithAliases([]score.Answer{x.want, listed})
+	case x.Tools != "" && !f.extracts() && (all.expectsCalls || t.declinesTools(x)):
 		x.want = widen(x.want).WithoutCall()
 	default:
 		x.want = widen(x.want).AskedBy(x.UserText).WithOptions(x.options)
 	}
 	x.Tools = ""
+}
+
+// listedCalls parses an answer that is a JSON list of calls, in a row that offers tools.
+func listedCalls(x *example) (score.Answer, bool) {
+	if x.Tools == "" || x.want.Kind() != score.JSON {
+		return score.Answer{}, false
+	}
+	calls, err := score.ParseCallList(x.Answer)
+	return calls, err == nil
+}
+
+// declinesTools reports whether x's answer is a sentence that stands for any reply without a call. In rows for rewards,
+// one after a tool's result is the outcome of the task, so its content counts.
+func (t *Task) declinesTools(x *example) bool {
+	isOutcome := t.onlyPrompts && strings.Contains(x.Prompt, "</tool_response>")
+	return !isOutcome && (score.IsSentence(x.Answer) || sentenceEnd.MatchString(x.Answer))
 }
 
 // aliasesOf returns the answers that x's list stands for, or nil.

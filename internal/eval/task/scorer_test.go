@@ -84,6 +84,14 @@ func TestScorer(t *testing.T) {
 		{data.Question{Tools: "[{}]", Answer: "I am sorry, but I can only look up prices."}, Options{}, "I cannot.", `<tool_call>{"name":"f","arguments":{}}</tool_call>`},
 		{data.Question{Tools: "[{}]", Answer: "Great job!"}, Options{}, "Well done!", "[f()]"},
 		{data.Question{Tools: "[{}]", Answer: "Rome"}, Options{}, "Rome", "Paris"},
+		{data.Question{Tools: "[{}]", Prompt: "7</tool_response>", Answer: "It is 7."}, Options{}, "It is 7.", "It is 8."},
+		{
+			data.Question{Tools: "[{}]", Answer: `[{"name":"f","arguments":{"x":1}}]`},
+			Options{},
+			`<tool_call>{"name":"f","arguments":{"x":1}}</tool_call>`, `<tool_call>{"name":"f","arguments":{"x":2}}</tool_call>`,
+		},
+		{data.Question{Tools: "[{}]", Answer: `[{"name":"f","arguments":{}}]`}, Options{}, `[{"arguments": {}, "name": "f"}]`, "[]"},
+		{data.Question{Tools: "[{}]", Answer: `The tool gave 3 and 4, so the sum is \boxed{7}.`}, Options{}, `\boxed{7}`, "It is 8."},
 	} {
 		s, prompts := newScorer(t, c.options, c.question, data.Question{})
 		for _, text := range []string{c.right, c.wrong} {
