@@ -67,12 +67,18 @@ func messageText(p *data.Prompt) (content string) {
 	return content
 }
 
-// followRequest sets the marker or the pattern that most prompts ask for, if there is one.
-func (c *Chooser) followRequest(prompts []*data.Prompt) (found bool) {
+// samplePrompts returns evenly spaced prompts.
+func samplePrompts(prompts []*data.Prompt) []*data.Prompt {
 	sample := make([]*data.Prompt, min(len(prompts), classifiedRows))
 	for i := range sample {
 		sample[i] = prompts[i*len(prompts)/len(sample)]
 	}
+	return sample
+}
+
+// followRequest sets the marker or the pattern that most prompts ask for, if there is one.
+func (c *Chooser) followRequest(prompts []*data.Prompt) (found bool) {
+	sample := samplePrompts(prompts)
 	for _, f := range markerForms {
 		if most(sample, func(p *data.Prompt) bool { return f.request.MatchString(messageText(p)) }) {
 			c.set(answerMarkerKey, f.marker, "the prompts ask for %s", f.name)
@@ -120,6 +126,12 @@ func (c *Chooser) chooseMarker(prompts []*data.Prompt) error {
 			return nil // the run's own check names its keys
 		}
 		return exit.User(fmt.Errorf(`--reward answer: no row has an answer among the columns %.40q; name its column with --answer-column, or use another reward`, (&data.Prompts{Train: prompts}).Columns()))
+	case len(c.cfg.Train.GRPO.Rewards) == 1 && !c.cfg.Train.GRPO.HasEnvironment() &&
+		float64(len(answered)) < c.cfg.Data.MinKept*float64(len(prompts)):
+		first := prompts[slices.IndexFunc(prompts, func(p *data.Prompt) bool { return !p.HasAnswer() })]
+		return exit.User(fmt.Errorf("%d of %d prompts have no answer (the first is %s), so the only reward, answer, cannot score them%s",
+			len(prompts)-len(answered), len(prompts), first.Where,
+			text.Remedies("name its column with gofsdp init --answer-column", "remove those rows", "add --set data.min_kept=0")))
 	case len(answered) < len(prompts):
 		c.Notes = append(c.Notes, fmt.Sprintf("the answer reward skips the prompts without an answer: %d of %d", len(prompts)-len(answered), len(prompts)))
 	}
@@ -134,12 +146,45 @@ func (c *Chooser) chooseMarker(prompts []*data.Prompt) error {
 	if c.fixed[answerPatternKey] || c.fixed[answerMarkerKey] {
 		c.requestFixedMarker(answered)
 		return nil
-	} else if c.followRequest(answered) {
+	}
+	if !c.followRequest(answered) {
+		c.guessMarker(answered, answers)
+	}
+	return c.checkRequests(answered)
+}
+
+// maxOtherRequests is the share of prompts that may seem to ask for another marker, as in a quoted text.
+const maxOtherRequests = 0.2
+
+// checkRequests rejects a chosen marker if many prompts ask only for another, so that a reply that obeys them would earn nothing.
+func (c *Chooser) checkRequests(prompts []*data.Prompt) error {
+	marker := c.cfg.Train.Task.AnswerMarker
+	own := slices.IndexFunc(markerForms, func(f markerForm) bool { return string(f.marker) == marker })
+	if marker == string(score.LastNumber) || c.cfg.Train.Task.AnswerPattern != "" { // the last number may be in any marker
 		return nil
 	}
+	sample := samplePrompts(prompts)
+	var others []string
+	for _, p := range sample {
+		message := messageText(p)
+		isRequested := func(f markerForm) bool { return f.request.MatchString(message) }
+		if i := slices.IndexFunc(markerForms, isRequested); i >= 0 && (own < 0 || !isRequested(markerForms[own])) {
+			others = append(others, p.Where+" for "+markerForms[i].name)
+		}
+	}
+	if float64(len(others)) <= maxOtherRequests*float64(len(sample)) {
+		return nil
+	}
+	return exit.User(fmt.Errorf("the prompts ask for the answer in different forms, such as %s, but the reward answer reads only one%s",
+		others[0], text.Remedies(`make all prompts ask for one form, such as \boxed{}`, "use a Python reward",
+			"choose one, as with --set "+answerMarkerKey+"=boxed")))
+}
+
+// guessMarker chooses by the answers, for prompts that ask for no marker.
+func (c *Chooser) guessMarker(answered []*data.Prompt, answers []string) {
 	if earlier, _ := trained.ReadRecord(c.Model.Local); earlier.ReplyMarker != "" {
 		c.set(answerMarkerKey, earlier.ReplyMarker, "the model was trained to mark its answers so")
-		return nil
+		return
 	}
 	numbers, formulas := 0, 0
 	letters := len(slices.DeleteFunc(slices.Clone(answers), func(answer string) bool { return !score.IsLetter(answer) }))
@@ -149,7 +194,7 @@ func (c *Chooser) chooseMarker(prompts []*data.Prompt) error {
 			f.instruction = `Reason step by step, and put the letter of your answer in \boxed{}.`
 		}
 		c.requestMarker(f, answered)
-		return nil
+		return
 	}
 	if !score.AreCodes(answers) {
 		for _, answer := range answers {
@@ -162,19 +207,18 @@ func (c *Chooser) chooseMarker(prompts []*data.Prompt) error {
 	}
 	if share := float64(numbers) / float64(len(answered)); share >= nearlyAllShare || share >= minNumericShare && !c.canRequest(answered) {
 		c.set(answerMarkerKey, score.LastNumber, "%d of %d answers are numbers, so a reply's box or else its last number is compared", numbers, len(answered))
-		return nil
+		return
 	}
 	for _, f := range markerForms {
 		if most(answered, f.marksAnswer) || f.marker == score.Boxed && 2*(numbers+formulas+letters) > len(answers) {
 			c.requestMarker(f, answered)
-			return nil
+			return
 		}
 	}
 	if most(answered, func(p *data.Prompt) bool { return p.ToolCalls == "" && score.Parse(p.Answer).Kind() == score.Text }) {
 		c.Notes = append(c.Notes, fmt.Sprintf("the answer reward needs the exact text, such as %.40q; if the model never replies with just that%s",
 			answered[0].Answer, text.Remedies("ask for it in data.system", "set "+answerMarkerKey)))
 	}
-	return nil
 }
 
 var (
