@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/gofsdp/gofsdp/config"
 	"github.com/gofsdp/gofsdp/internal/base/progress"
@@ -146,5 +147,6 @@ func (v Values) Set(cfg *config.Config) {
 
 // MayChange reports whether run.checkpoint.allow_changes lets a key differ from the checkpoint's.
 func MayChange(cfg *config.Config, key string) bool {
-	return slices.Contains(strings.Fields(strings.ReplaceAll(cfg.Run.Checkpoint.AllowChanges, ",", " ")), key)
+	isSeparator := func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`,[]"'`, r) } // --set takes other lists as [a, b]
+	return slices.Contains(strings.FieldsFunc(cfg.Run.Checkpoint.AllowChanges, isSeparator), key)
 }

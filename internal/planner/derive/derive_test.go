@@ -58,6 +58,7 @@ func TestResolveKeepsSavedValuesUnlessTheyMayChange(t *testing.T) {
 		{nil, "", "bf16 bf16 batch=4 sequence_length=640 lr=2e-05 eval_every=7 patience=0"},
 		{saved, "", "f32 f32 batch=12 sequence_length=528 lr=0.001 eval_every=5 patience=2"},
 		{saved, allow + "train.lr,train.precision", "bf16 f32 batch=12 sequence_length=528 lr=2e-05 eval_every=5 patience=2"},
+		{saved, allow + "[train.lr,train.precision]", "bf16 f32 batch=12 sequence_length=528 lr=2e-05 eval_every=5 patience=2"},
 		{saved, allow + "train.batch", "f32 f32 batch=4 sequence_length=640 lr=0.001 eval_every=5 patience=2"},
 		{saved, "train.examples_per_step=7", "f32 f32 batch=4 sequence_length=640 lr=0.001 eval_every=5 patience=2"},
 		{saved, "data.sequence_length=600", "f32 f32 batch=4 sequence_length=640 lr=0.001 eval_every=5 patience=2"},
