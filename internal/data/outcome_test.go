@@ -183,10 +183,19 @@ func TestTaskStopsIfItLosesAClass(t *testing.T) {
 func TestGRPOQuestionsNeedTheirSystemColumn(t *testing.T) {
 	rows := numbered(`{"system": "Be brief.", "question": "Which is in set %d?", "answer": "fig"}`, 20)
 	s, o := tolerantSettings(t, map[string]string{"d/a.jsonl": rows}).ForPrompts(8, "auto"), Options{Tokenizer: baseTokenizer(t, "")}
-	openLogged(t, s, o) // a Python reward may read the column
-	s.BuiltinRewards = true
-	_, err := Open(t.Context(), s, o)
-	wantError(t, err, `the questions would be asked without column "system"`)
+	for _, s.BuiltinRewards = range []bool{false, true} {
+		_, err := Open(t.Context(), s, o)
+		wantError(t, err, `the questions would be asked without column "system"`)
+	}
+}
+
+func TestRewardEvaluationNeedsTheOptions(t *testing.T) {
+	rows := numbered(`{"question": "Which is in set %d?", "choices": ["fig", "plum"], "answer": "B"}`, 20)
+	s := tolerantSettings(t, map[string]string{"d/a.jsonl": rows}).ForPrompts(8, "auto")
+	var err error
+	for _, err = range (QuestionReader{Unanswered: true, Log: t.Logf}).Read(t.Context(), s, baseTokenizer(t, "")) {
+	}
+	wantError(t, err, `column "choices" would be left out`)
 }
 
 func TestPromptsNeedTheirSystemColumn(t *testing.T) {

@@ -218,7 +218,7 @@ func (r QuestionReader) Prompts(ctx context.Context, s Settings, t *tokenizer.To
 			c.log = r.Log
 			if r.Scored {
 				c.enforce(func(check string) bool { return s.Allows(check) || !slices.Contains(TaskChecks, check) })
-			} else if r.Images != nil { // a reply to a prompt without its image is worthless
+			} else if r.Images != nil || s.promptsOnly() { // a reply or a reward for a prompt without its image or context is worthless
 				c.enforce(func(check string) bool { return s.Allows(check) || check != AllowUnusedData })
 			}
 			if !yieldsBadRows {

@@ -18,7 +18,8 @@ const maxAuditedTexts = 1000
 func (r columnReport) reportNeededColumns() {
 	s := r.settings
 	at := slices.IndexFunc(r.files, func(f file) bool { return !f.validation && r.audits[f.path] != nil })
-	if at < 0 || !isAuto(s.Rows) && !s.hasPairs() || s.Template.IsSet() || s.Holdout == holdOutAll || !s.checksFiles() {
+	isExempt := s.Holdout == holdOutAll && (!s.promptsOnly() || r.readsChoices) // of evaluations, only those with rewards are audited
+	if at < 0 || !isAuto(s.Rows) && !s.hasPairs() || s.Template.IsSet() || isExempt || !s.checksFiles() {
 		return
 	}
 	f := &r.files[at]
@@ -64,11 +65,14 @@ func (s Settings) describeNeededColumns(table *columns.Table) string {
 	var settings []string
 	switch {
 	case s.promptsOnly():
+		if s.Holdout == holdOutAll {
+			remedies = []string{"build the rows with data.template, which gofsdp init writes for --prompt-column and --answer-column"}
+		}
 		g := table.Guess(columns.Names{}, true)
 		// Tools and environments may supply what a prompt lacks, and a reward function may read it.
 		found = g.OwnPrompt && g.OwnAnswer && (s.BuiltinRewards || slices.Contains(columns.TaskPrompts[1:], g.Question)) && !s.Tools
 		names = columns.Names{Prompt: table.PromptOf(g.Question), Answers: g.Answers}
-		if g.OwnPrompt && g.OwnAnswer && !s.Tools && s.BuiltinRewards {
+		if found {
 			settings = table.SettingsBeside(g.Question)
 		}
 	case s.hasPairs():
