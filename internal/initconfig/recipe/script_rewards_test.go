@@ -20,6 +20,11 @@ class AsyncOpenAI:
         self.api_key, self.max_retries, self.default_headers = api_key, max_retries, default_headers
         self.base_url = base_url or os.getenv("OPENAI_BASE_URL")
 
+timeout = 600
+
+def configure():
+    pass
+
 class AsyncAzureOpenAI(AsyncOpenAI):
     pass
 `
@@ -48,7 +53,8 @@ func TestScriptRewardsKeepTheirState(t *testing.T) {
 	enterRewardScripts(t)
 	got, err := importScript(t, "STRICT=1 python reward_state.py")
 	must(t, err)
-	wantImport(t, got, nil, "they read EXPORTED from the environment", "they read JUDGE_AUTH from the environment")
+	wantImport(t, got, nil, "they read EXPORTED from the environment", "they read JUDGE_AUTH from the environment",
+		"the run does not call openai.configure, as reward_state.py:")
 	wantNoSecret(t, got)
 
 	writeFile(t, "google/colab.py", "from os import environ as userdata\n")

@@ -11,7 +11,7 @@ import os
 import sys
 from typing import Any
 
-from . import origin, process_state, session
+from . import library_state, origin, process_state, session
 from .credentials import Credential, Secrets
 from .definitions import Unwritable
 from .writer import Writer
@@ -66,6 +66,10 @@ def write_each(writer: Writer, functions: list[Any]) -> list[str]:
             refuse_credential(error, writer.subject, place)
         except Unwritable as error:
             session.refuse(KEY, f"{hint} cannot be saved: {error}; {OWN_FILE}", place, fatal=True)
+    try:
+        library_state.carry(writer, script_sources())
+    except Credential as error:
+        refuse_credential(error, writer.subject, origin.current_place())
     return names
 
 

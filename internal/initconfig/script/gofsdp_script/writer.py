@@ -179,6 +179,10 @@ class Writer:
         self.seen[id(value)] = value
         return id(value) not in self.shared
 
+    def shares(self, value: Any) -> bool:
+        """Reports whether an object has several uses, of which one may read or change only its parts."""
+        return id(value) in self.shared or id(value) in self.excerpts
+
     def bind(self, hint: str, value: Any) -> str:
         """Returns the name of a value that the statements so far define."""
         self.visit(value)
@@ -258,7 +262,7 @@ class Writer:
         """Returns an expression for a value. hint is the name that it has in the script."""
         if type(value) in IMMUTABLE:
             return self.construct(hint, value)
-        is_shared = id(value) in self.names or self.survey is not None and id(value) in self.survey.shared
+        is_shared = id(value) in self.names or self.survey is not None and self.survey.shares(value)
         if is_shared or callable(value) or isinstance(value, ModuleType) or is_plain_object(value) or is_tokenizer(value):
             own_name = getattr(value, "__name__", None)
             return self.bind(own_name if isinstance(own_name, str) else hint, value)
@@ -301,6 +305,11 @@ class Writer:
             return f"{self.module('os')}.environ"
         if isinstance(value, re.Pattern):
             return f"{self.module('re')}.compile({self.express('', value.pattern)}, {value.flags})"
+        if type(value) is collections.deque:
+            return f"{self.express('', collections.deque)}({self.construct(hint, list(value))}, {value.maxlen})"
+        if type(value) is getattr(sys.modules.get("numpy"), "ndarray", None) and value.dtype.kind in "biuf":
+            items = self.construct(hint, value.ravel().tolist())
+            return f"{self.module('numpy')}.array({items}, {value.dtype.name!r}).reshape({value.shape})"
         if isinstance(value, functools.partial):
             arguments = [self.express(hint, item) for item in (value.func, *value.args)]
             arguments += [f"{key}={self.express(key, item)}" for key, item in value.keywords.items()]

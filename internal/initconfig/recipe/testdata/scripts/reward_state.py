@@ -1,17 +1,20 @@
 """Rewards that depend on Python's state. With --scores, it prints their results instead of training."""
 
 import base64
+import collections
 import dataclasses
 import decimal
 import functools
 import json
 import os
+import string
 import sys
 import xml.etree.ElementTree
 from types import SimpleNamespace
 from typing import ClassVar
 
 import helpers
+import numpy
 import openai
 from google.colab import userdata
 from transformers import AutoTokenizer
@@ -153,10 +156,28 @@ client.max_retries = 5
 
 
 def ask(completions, **kwargs):
-    return [client.api_key == os.environ["JUDGE_API_KEY"], client.base_url, client.max_retries, client.default_headers]
+    return [openai.timeout, client.api_key == os.environ["JUDGE_API_KEY"], client.base_url, client.max_retries, client.default_headers]
 
 
-REWARDS = [classes, change, observe, within(1, 2), process, judge, ask]
+tally = {"calls": 0}
+recent = collections.deque([1, 2], maxlen=2)
+weights = numpy.array([[0.1, 2]], dtype="float32")
+string.punctuation += "。"
+openai.timeout = 7
+openai.configure()
+
+
+def count(completions, counters, **kwargs):
+    counters["calls"] += 1
+    return [0]
+
+
+def shared(completions, **kwargs):
+    recent.append(3)
+    return [tally["calls"], list(recent), weights.tolist(), string.punctuation[-1]]
+
+
+REWARDS = [classes, change, observe, within(1, 2), process, judge, ask, functools.partial(count, counters=tally), shared]
 if "--scores" in sys.argv:
     print(json.dumps(helpers.scores(REWARDS)))
 else:
