@@ -214,6 +214,7 @@ func (vc valueChooser) scheduleRecipe(train, heldOut, packs int) error {
 	if vc.imported == nil {
 		return nil
 	}
+	vc.imported.NoteLeftOutRows(vc.Data.Rows())
 	if vc.cfg.Train.Generates() {
 		vc.imported.CheckSharedPrompts(vc.Data.Rows())
 	}

@@ -21,6 +21,16 @@ func (t *File) isContinuation(doc int32) bool { return doc > 0 && t.continues(do
 // IsPlainText reports whether all documents are plain text. With Settings.WholeRows, HasExamples is true too.
 func (d *Dataset) IsPlainText() bool { return d.file.OnlyText() }
 
+// UncutDocuments is Documents without those of replay, in which the pieces of a long text count as one.
+func (d *Dataset) UncutDocuments() (n int) {
+	for _, doc := range d.ownDocs() {
+		if !d.file.isContinuation(doc) {
+			n++
+		}
+	}
+	return n
+}
+
 // cutLong presents each plain text or tree that exceeds a sequence as several documents that fit.
 // A piece of text ends with the first token of the next, so no target is lost. The file itself stays
 // independent of the sequence length.

@@ -32,7 +32,7 @@ func splitFlags(args []string) (flags []flagValue, err error) {
 		}
 		v := &value{text: "true"}
 		if len(words) == 1 {
-			v.text = words[0]
+			v.text, v.quoted = words[0], words[0] == "" // argparse passes on an empty string, whereas YAML has null
 		} else if len(words) > 1 {
 			v.kind = listValue
 			for _, word := range words {

@@ -34,7 +34,7 @@ type dataset struct {
 
 // layout says how the columns are read, in the keys of data.
 type layout struct {
-	rows, textKey                        string
+	rows, textKey, text                  string
 	prompt, completion, chosen, rejected string
 	imageColumn, imageRoot               string
 }
@@ -43,6 +43,7 @@ func (l layout) settings() [][2]string {
 	return [][2]string{
 		{"rows", l.rows},
 		{"text_key", l.textKey},
+		{"template.text", l.text},
 		{"template.prompt", l.prompt},
 		{"template.completion", l.completion},
 		{"template.chosen", l.chosen},
@@ -231,7 +232,7 @@ func (r *Recipe) carrySource(d *dataset, hasOwnLayout bool) {
 			r.set(prefix+key, n, "from "+d.limitBy)
 		}
 		if hasOwnLayout {
-			if l := d.layout; l.rows+l.prompt+l.completion == "" && !r.namesColumns() {
+			if l := d.layout; l.rows+l.text+l.prompt+l.completion == "" && !r.namesColumns() {
 				r.set(prefix+"rows", "auto", "in place of the other sources' columns")
 			}
 			r.carryLayout(prefix, d)

@@ -128,6 +128,22 @@ func (j *Job) Schedule(train, heldOut, packs int) error {
 	return j.recipe.refusal()
 }
 
+// NoteLeftOutRows names the rows that gofsdp's own rules leave out, such as those with a false label. rows may be nil.
+func (j *Job) NoteLeftOutRows(rows *rowcount.Counts) {
+	if rows == nil {
+		return
+	}
+	var own rowcount.Counts
+	for _, reason := range []rowcount.Reason{rowcount.MarkedWrong, rowcount.NoAnswer, rowcount.RepeatedHeader, rowcount.OtherSplit} {
+		own.LeaveOut(reason, rows.LeftOut[reason])
+	}
+	if n := own.TotalLeftOut(); n > 0 {
+		r := j.recipe
+		r.differs("", "the run leaves out %s (%s), whereas %s has no such rule; both counts of steps are without them",
+			text.Count(n, "row"), own.DescribeLeftOut(), r.trainer.Name)
+	}
+}
+
 // CheckSharedPrompts names GRPO's training prompts that the validation rows have too, which the run leaves out.
 // If they are many, Schedule refuses the recipe's validation files. rows may be nil.
 func (j *Job) CheckSharedPrompts(rows *rowcount.Counts) {

@@ -55,6 +55,8 @@ func (j *Job) FitExamples(d *data.Data, sampled bool) {
 			r.differs(limit.key, "%s of %d exceed it on one side, which %s %s; here a pair has %d tokens for its prompt and both answers",
 				text.Count(long, "pair"), len(lengths), r.trainer.Name, limit.action(), min(tokens, divideUp(longest, lengthUnit)*lengthUnit))
 		}
+	} else if d.Train.IsPlainText() && r.result == nil {
+		j.noteLongTexts(d.TextLengths(), tokens)
 	} else if d.Train.HasExamples() {
 		long = countAbove(lengths, tokens)
 		if limit.cuts != "" && long > 0 {
@@ -77,6 +79,21 @@ func (j *Job) FitExamples(d *data.Data, sampled bool) {
 	default:
 		r.carry(lengthKey, tokens, limit.key)
 	}
+}
+
+// noteLongTexts names the rows of plain text that the trainer truncates. gofsdp continues them in further sequences.
+func (j *Job) noteLongTexts(lengths []int64, limit int) {
+	long := countAbove(lengths, limit)
+	if long == 0 || j.value("data.whole_rows") != "true" { // without that, the trainer splits a stream of text too
+		return
+	}
+	var all, kept int64
+	for _, length := range lengths {
+		all, kept = all+length, kept+min(length, int64(limit))
+	}
+	r := j.recipe
+	r.differs(j.limit.key, "%s of %d exceed it and continue in further sequences, whereas %s cuts their end; "+
+		"so an epoch has %.1f times the tokens", text.Count(long, "row"), len(lengths), r.trainer.Name, float64(all)/float64(kept))
 }
 
 func (l lengthLimit) action() string {

@@ -101,7 +101,6 @@ func (llamaFactory) carryLength(r *Recipe, isText bool) {
 	limit := lengthLimit{key: "cutoff_len", tokens: r.positive("cutoff_len"), cuts: "shortens the end of the prompt and the answer in proportion"}
 	limit.packs = !r.is(trainerkeys.DPO) && (r.flag("packing") || r.flag("neat_packing") || isText && !r.isSet("packing"))
 	if isText {
-		limit.cuts = "cuts them, and here they continue in another sequence"
 		r.carry("data.whole_rows", !limit.packs, "packing")
 	}
 	if limit.packs {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -95,6 +96,9 @@ func (llamaFactory) findDatasets(r *Recipe, key string) (sets []*dataset) {
 			if !filepath.IsAbs(file) {
 				file = filepath.Join(dir, file)
 			}
+			if info, err := os.Stat(text.ExpandHome(file)); err == nil && info.IsDir() {
+				file = filepath.Join(file, "*") // LLaMA-Factory reads all of its files, whereas gofsdp would look for splits
+			}
 			d = localDataset(key, file)
 		case strings.HasPrefix(entry.fieldText("cloud_file_name"), "s3://"):
 			d.path = entry.fieldText("cloud_file_name")
@@ -161,6 +165,9 @@ func (l llamaFactory) chooseLayout(r *Recipe, d *dataset, isText bool) {
 		if l.hasColumns(r, d, "prompt") {
 			d.layout = layout{rows: "text", textKey: d.column("prompt")}
 		}
+		if r.readsInput(d, d.column("query")) {
+			d.layout = layout{text: printed(joinCells([]string{d.column("prompt"), d.column("query")}))}
+		}
 	case formatting == "" || formatting == "alpaca":
 		if l.hasColumns(r, d, append(needed, "prompt")...) {
 			l.chooseAlpaca(r, d)
@@ -217,6 +224,7 @@ func (llamaFactory) chooseAlpaca(r *Recipe, d *dataset) {
 		c.answer, c.rejected = d.column("chosen"), d.column("rejected")
 	}
 	d.layout = c.layout()
+	r.carrySkippedRows(d, "without a response")
 	if c.system != "" || c.history != "" || c.needsList || d.isRanking() {
 		r.noteUnreadColumns(d, c.system, d.column("tools"))
 	}
@@ -235,10 +243,7 @@ func (llamaFactory) chooseShareGPT(r *Recipe, d *dataset, isOpenAI bool) {
 	if !isUsual {
 		prelude, messages = shareGPTPrelude(d, system), "turns"
 	}
-	if d.rows.skipped > 0 {
-		r.set("data.bad_rows", "skip", fmt.Sprintf("%s whose roles do not alternate, which LLaMA-Factory skips too", text.Count(d.rows.skipped, "chat")))
-		r.differs(d.key, "data.bad_rows is skip, so any row of any dataset that cannot be read is left out too; the run logs their number")
-	}
+	r.carrySkippedRows(d, "whose roles do not alternate")
 	lastOnly := r.flag("mask_history") && d.rows.turns
 	switch content := "[" + toJSON(d.tag("content_tag")) + "]"; {
 	case d.isRanking():
@@ -272,9 +277,21 @@ func shareGPTPrelude(d *dataset, system string) string {
 		"{% set _ = turns.append({'role': role, 'content': turn" + content + "}) %}{% endfor %}"
 }
 
-// skipsRow returns the test for the ShareGPT rows that LLaMA-Factory leaves out.
+// carrySkippedRows leaves out the rows of skipsRow, which d's layout makes bad.
+func (r *Recipe) carrySkippedRows(d *dataset, trait string) {
+	if d.rows.skipped > 0 {
+		r.set("data.bad_rows", "skip", fmt.Sprintf("%s %s, which LLaMA-Factory skips too", text.Count(d.rows.skipped, "row"), trait))
+		r.differs(d.key, "data.bad_rows is skip, so any row of any dataset that cannot be read is left out too; the run logs their number")
+	}
+}
+
+// skipsRow returns the test for the rows that LLaMA-Factory leaves out.
 func (r *Recipe) skipsRow(d *dataset) func(row gjson.Result) bool {
-	if d.info.fieldText("formatting") != "sharegpt" {
+	formatting := cmp.Or(d.info.fieldText("formatting"), "alpaca")
+	if d.info != nil && formatting == "alpaca" && !d.isRanking() {
+		response := gjson.Escape(d.column("response"))
+		return func(row gjson.Result) bool { return row.Get(response).Type == gjson.Null }
+	} else if formatting != "sharegpt" {
 		return func(gjson.Result) bool { return false }
 	}
 	column, role := gjson.Escape(d.column("messages")), gjson.Escape(d.tag("role_tag"))

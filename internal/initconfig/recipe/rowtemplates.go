@@ -38,15 +38,20 @@ type turnColumns struct {
 	needsList       bool // the chat has tools, which only a list of messages can have
 }
 
-func (c turnColumns) layout() (l layout) {
+// joinCells returns the Jinja expression for the columns' texts, of which a line break joins those that are not empty.
+func joinCells(columns []string) string {
+	if len(columns) == 1 {
+		return cell(columns[0])
+	}
 	var parts []string
-	for _, column := range c.question {
+	for _, column := range columns {
 		parts = append(parts, cell(column))
 	}
-	question := parts[0]
-	if len(parts) > 1 {
-		question = "[" + strings.Join(parts, " or '', ") + ` or ''] | select | join('\n')`
-	}
+	return "[" + strings.Join(parts, " or '', ") + ` or ''] | select | join('\n')`
+}
+
+func (c turnColumns) layout() (l layout) {
+	question := joinCells(c.question)
 	l.prompt = printed(question)
 	if c.system != "" || c.history != "" || c.needsList {
 		turns := startTurns(c.system)

@@ -16,6 +16,7 @@ type shape int
 
 const (
 	emptySystem shape = iota
+	emptySystemColumn
 	weightedReply
 	unpairedTurns
 	lateThinkTag
@@ -46,6 +47,9 @@ func findShapes(row gjson.Result) (has [shapeCount]bool) {
 	for name, cell := range row.ForEach {
 		if slices.Contains([]string{"response", "output", "answer"}, name.Str) {
 			addReply(cell.Str)
+		}
+		if cell.Raw == `""` && slices.Contains(strings.Fields(swiftColumns["system"]), name.Str) {
+			has[emptySystemColumn] = true
 		}
 		if !cell.IsArray() {
 			continue

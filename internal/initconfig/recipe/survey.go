@@ -24,7 +24,7 @@ type rowFacts struct {
 	count   int
 	partial bool // the dataset is so large that these may be the facts of a sample
 	columns map[string]columnFacts
-	skipped int // chats that LLaMA-Factory leaves out
+	skipped int // rows that LLaMA-Factory leaves out
 
 	turns   bool // a chat has several replies
 	thinks  bool // a text has a think tag

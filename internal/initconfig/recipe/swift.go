@@ -237,6 +237,11 @@ func (s swift) carryTemplate(ctx context.Context, r *Recipe, lastOnly bool) {
 			f.system = r.readNamedFile("system", v.text)
 		}
 	}
+	if f.system != "" {
+		for _, d := range r.allDatasets() {
+			r.noteShape(d, emptySystemColumn, "an empty system column gets the default system prompt, whereas ms-swift then uses none")
+		}
+	}
 	if r.rows().reasons {
 		r.differs("dataset", "the messages' reasoning fields are trained, whereas ms-swift reads only their content")
 	}
@@ -267,7 +272,14 @@ func (s swift) carryTemplate(ctx context.Context, r *Recipe, lastOnly bool) {
 	if strings.Contains(r.text("loss_scale"), "ignore_empty_think") && f.emptyBlock == noBlock && r.rows().thinks {
 		r.differs("loss_scale", "an empty think block in a reply's text is trained, because the template has no mode without thinking")
 	}
-	if f.emptyBlock == maskedBlock && !r.is(trainerkeys.GRPO) {
+	if f.emptyBlock == maskedBlock && r.job.value("data.loss") == "all" {
+		r.differs("loss_scale", "the empty think block is trained like all other tokens, whereas ms-swift 4.6 masks it")
+	} else if f.emptyBlock == maskedBlock && !r.is(trainerkeys.GRPO) {
+		for _, d := range r.allDatasets() {
+			if d.filled("chat_template_kwargs") != "" {
+				r.differs(d.key, "in rows of %s that set enable_thinking to true, an empty think block is trained, whereas ms-swift masks it", d.path)
+			}
+		}
 		r.differs("", "ms-swift 4.1 trains the empty think block, and keeps Qwen3.5's white space around messages; 4.6 and the run do neither")
 	}
 	r.carryChatFormat(ctx, f)

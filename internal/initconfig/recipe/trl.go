@@ -97,7 +97,7 @@ func (trl) carryLength(r *Recipe) {
 		r.carryLimit(lengthLimit{key: "max_prompt_length", tokens: r.whole("max_prompt_length"), cuts: "up to 0.25 cuts their start"})
 		return
 	}
-	limit := lengthLimit{key: "max_length", tokens: r.whole("max_length"), cuts: "always cuts their end, and splits no text"}
+	limit := lengthLimit{key: "max_length", tokens: r.whole("max_length"), cuts: "always cuts their end"}
 	if limit.packs = r.is(trainerkeys.SFT) && r.flag("packing"); limit.packs {
 		r.differs("packing", "rows are packed in another way, so a step has somewhat other rows")
 	}
@@ -210,7 +210,7 @@ func (trl) carryTrainingTemplate(r *Recipe) {
 func (r *Recipe) noteReplyTokens() {
 	r.noteLineBreak()
 	if r.modelThinks() && !r.is(trainerkeys.GRPO) && r.job.value("data.loss") != "all" {
-		r.differs("", "the start of a think block, or an empty one, belongs to the prompt and is not trained, whereas %s may train it", r.trainer.Name)
+		r.differs("", "any think tags that end the model's generation prompt are not trained, whereas %s may train them", r.trainer.Name)
 	}
 }
 

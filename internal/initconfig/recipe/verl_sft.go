@@ -3,9 +3,11 @@ package recipe
 import (
 	"cmp"
 	"context"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/config/trainerkeys"
 	"github.com/gofsdp/gofsdp/internal/base/text"
+	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
 )
 
 // verlSFT imports verl.trainer.sft_trainer.
@@ -69,6 +71,10 @@ func (verlSFT) carryData(ctx context.Context, r *Recipe) {
 	}
 	if key := "data.ignore_input_ids_mismatch"; r.flag(key) && r.rows().turns && r.modelThinks() {
 		r.refuse(key, "verl renders each reply as if it were the last, whereas here the template may remove earlier think blocks")
+	}
+	if strings.TrimSuffix(hfcache.ModelType(r.model.Dir), "_moe") == "qwen3" && r.modelThinks() {
+		r.differs("", "each reply's think block is trained, even an empty one, "+
+			"whereas verl renders a reply alone, for which Qwen3's template prints none")
 	}
 	r.carryChats()
 	r.renderWhole()

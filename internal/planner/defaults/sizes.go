@@ -249,6 +249,9 @@ func (c *Chooser) Counts() (trained, heldOut, packs int) {
 		p := c.Data.Prompts
 		return s.scale.Train.Times(len(p.Train)), s.scale.HeldOut.Times(len(p.HeldOut)), 0
 	}
+	if d := c.Data; d.Train.IsPlainText() {
+		return s.scale.Train.Times(d.Train.UncutDocuments()), s.scale.HeldOut.Times(d.HeldOut.UncutDocuments()), s.packs
+	}
 	return s.trained, s.scale.HeldOut.Times(c.Data.HeldOut.Documents()), s.packs
 }
 
