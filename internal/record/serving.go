@@ -10,6 +10,8 @@ type Serving struct {
 	// ToolFormat is how the chat template prints calls: "json", "xml", "llama" or "other". It is empty without tools.
 	ToolFormat string `json:"tool_format,omitempty"`
 	Tools      string `json:"tools,omitempty"` // those of one row, as a JSON list
+	// ToolObstacle is why llama-server cannot return the calls: "template", "schema_types" or "argument_order". It may be empty.
+	ToolObstacle string `json:"tool_obstacle,omitempty"`
 	// Variables are the chat_template_kwargs that the chats share, without the thinking mode, as a JSON object.
 	Variables string `json:"variables,omitempty"`
 	// Request is one row as the JSON body of an OpenAI request, without its images. It is empty if all are too large.

@@ -124,6 +124,8 @@ type Replies struct {
 	Answers    string `json:"answers,omitempty"`     // record.Serving.Answers; empty for free text
 	ThinkTags  string `json:"think_tags,omitempty"`  // record.Serving.ThinkTags
 	CallsTools bool   `json:"calls_tools,omitempty"` // in any stage
+	// ToolObstacle is the record.Serving.ToolObstacle of the last stage that had one.
+	ToolObstacle string `json:"tool_obstacle,omitempty"`
 	// MaxTokens leaves room for the replies of any stage. It is 0 if DefaultReplyTokens does.
 	MaxTokens int `json:"max_reply_tokens,omitempty"`
 	// ReplyMarker is the score.Marker with which nearly all supervised replies marked their answer. A GRPO stage looks for it.

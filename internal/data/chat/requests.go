@@ -24,6 +24,8 @@ const (
 type RequestSummary struct {
 	Rows, RowsWithTools int
 	RowsOutOfTurn       int    // whose roles do not alternate, at any point of the chat
+	RowsMisordered      int    // with a call that has a MisplacedArgument
+	HasForeignTypes     bool   // a tool has a type that JSON Schema lacks
 	System              string // of nearly all rows, or ""
 	Variables           string // the chat_template_kwargs of nearly all rows, as a JSON object, or ""
 	Example             string // the body of a request for one typical row, or "" if all are too large
@@ -47,6 +49,8 @@ type sampledRow struct {
 	laterMessage      string
 	hasTools          bool
 	outOfTurn         bool
+	misordered        bool
+	hasForeignTypes   bool
 }
 
 func (r sampledRow) size() int { return len(r.prompt) + len(r.conversation) }
@@ -92,9 +96,10 @@ func sampleChat(c Conversation, reply int) sampledRow {
 	for _, m := range c.Messages {
 		roles = append(roles, m.Role)
 	}
+	misordered := c.misplacesArguments()
 	c.Messages = c.Messages[:reply+1]
 	r := sampledRow{conversation: bounded(c.WithStubReply().Encode()), variables: bounded(c.VariablesJSON()), hasTools: c.ListsTools()}
-	r.outOfTurn = !RolesAlternate(roles)
+	r.outOfTurn, r.misordered, r.hasForeignTypes = !RolesAlternate(roles), misordered, c.hasForeignTypes()
 	if first := c.Messages[0]; first.Role == System {
 		r.system = bounded(first.Text())
 	}
@@ -163,6 +168,10 @@ func (s *RequestSampler) Summarize(t *Template, style Style) RequestSummary {
 		if r.outOfTurn {
 			summary.RowsOutOfTurn++
 		}
+		if r.misordered {
+			summary.RowsMisordered++
+		}
+		summary.HasForeignTypes = summary.HasForeignTypes || r.hasForeignTypes
 	}
 	summary.System = s.shared(systems)
 	summary.Variables = s.shared(variables)

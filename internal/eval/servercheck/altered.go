@@ -1,10 +1,7 @@
 package servercheck
 
 import (
-	"slices"
 	"strings"
-
-	"github.com/tidwall/gjson"
 
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
@@ -32,48 +29,35 @@ func (d diagnosis) checkReasoningParser() {
 // explainReorderedArguments reports the rows whose saved call the server cannot return, and returns the others. All
 // differ at temperature 0, and are among that many repeated rows.
 func (d diagnosis) explainReorderedArguments(rows []row, repeated int) (others []row) {
-	if reordered := filter(rows, func(r row) bool { return r.earlyOptionalArgument() != "" }); reordered != nil {
+	if reordered := filter(rows, func(r row) bool { return r.earlyArgument() != "" }); reordered != nil {
 		r := reordered[0]
-		d.warn(causeArgumentOrder, "the model writes an optional argument before a required one, which llama-server's grammar forbids, "+
+		d.warn(causeArgumentOrder, "the model writes an argument too early, which llama-server's grammar forbids, "+
 			"in %d of %s, such as %s, with %.60q%s",
-			len(reordered), text.Count(repeated, "repeated row"), r.Where, r.earlyOptionalArgument(),
-			text.Remedies("train on calls that have their required arguments first", "use vLLM"))
+			len(reordered), text.Count(repeated, "repeated row"), r.Where, r.earlyArgument(),
+			text.Remedies("train on calls that have their required arguments first, in the schema's order", "use vLLM"))
 	}
-	return filter(rows, func(r row) bool { return r.earlyOptionalArgument() == "" })
+	return filter(rows, func(r row) bool { return r.earlyArgument() == "" })
 }
 
-// earlyOptionalArgument returns an optional argument that precedes a required one in the saved reply, but not in the
-// server's, or "".
-func (r row) earlyOptionalArgument() string {
-	if r.optionalBeforeRequired(r.verdict.Reply) != "" {
+// earlyArgument returns a chat.MisplacedArgument of the saved reply, unless the server's has one too, or "".
+func (r row) earlyArgument() string {
+	if r.misplacedArgument(r.verdict.Reply) != "" {
 		return ""
 	}
-	return r.optionalBeforeRequired(r.saved.Reply)
+	return r.misplacedArgument(r.saved.Reply)
 }
 
-func (r row) optionalBeforeRequired(reply string) string {
+func (r row) misplacedArgument(reply string) string {
 	history, isChat := chat.HistoryOf(r.Conversation)
 	if !isChat {
 		return ""
 	}
 	list := history.RequestTools()
-	required := map[string][]string{}
-	for _, tool := range gjson.GetBytes(list, "#.function").Array() {
-		name := tool.Get("name").Str
-		for _, argument := range tool.Get("parameters.required").Array() {
-			required[name] = append(required[name], argument.Str)
-		}
-	}
 	tools, _ := score.ParseTools(string(list))                       // without tools, a reply has no calls
 	turn, _ := tools.ParseTurn(reply, chat.OpensReasoning(r.Prompt)) // nor has a malformed one
 	for _, call := range turn.Calls {
-		optional := ""
-		for argument := range gjson.Parse(call.Arguments).ForEach {
-			if !slices.Contains(required[call.Name], argument.Str) {
-				optional = argument.Str
-			} else if optional != "" {
-				return optional
-			}
+		if argument := chat.MisplacedArgument(string(list), call.Name, call.Arguments); argument != "" {
+			return argument
 		}
 	}
 	return ""

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
 	"github.com/gofsdp/gofsdp/internal/decode"
@@ -39,8 +41,17 @@ func (v *Verdict) SameAnswer(other *Verdict) bool {
 	if v.Answer == other.Answer || sameReply && !v.Correct && !other.Correct {
 		return true
 	}
-	a, b := parseAnswer(v.Answer), parseAnswer(other.Answer)
+	a, b := parseAnswer(withCallTags(v.Answer)), parseAnswer(withCallTags(other.Answer))
 	return a.Kind() != score.Text && (score.Match(a, b) || score.Match(b, a))
+}
+
+// withCallTags gives a call in Llama 3's form the form in which a server's calls are printed. Other text stays as it is.
+func withCallTags(answer string) string {
+	name, arguments := gjson.Get(answer, "name"), gjson.Get(answer, "parameters")
+	if !gjson.Valid(answer) || !name.Exists() || !arguments.IsObject() {
+		return answer
+	}
+	return fmt.Sprintf(`<tool_call>{"name": %s, "arguments": %s}</tool_call>`, name.Raw, arguments.Raw)
 }
 
 // CompareVerdicts returns the graded score of after and its paired change from before, or nil if the task has

@@ -76,6 +76,13 @@ func LlamaObstacle(d record.Data, trainedTokenizer bool) string {
 		return unknownTokenizer
 	case d.Serving.SpecialTokens && d.Serving.ToolFormat != "":
 		return "llama-server drops the answers' special tokens, and with `--special` it fails on requests with tools; use vLLM"
+	case d.Serving.ToolObstacle == templateObstacle:
+		return "llama-server learns the format of calls from the chat template, and this one prints none; use vLLM"
+	case d.Serving.ToolObstacle == typesObstacle:
+		return "llama-server rejects tools with a type that JSON Schema lacks, such as `dict`; use vLLM, or train with JSON Schema's types"
+	case d.Serving.ToolObstacle == orderObstacle:
+		return "llama-server forces a call's required arguments first and in the schema's order, unlike the trained calls; " +
+			"use vLLM, or train on calls in that order"
 	}
 	return agentObstacle(d.Serving.Agent)
 }

@@ -135,7 +135,8 @@ func (m Model) ollamaParser() string {
 // If Ollama separates reasoning, the last reply has probeReasoning. It returns "" after an error.
 func (m Model) prompt(system string, turns ...string) string {
 	c := chat.Conversation{Variables: fieldsOf(m.Data.Serving.Variables)}
-	if system != "" {
+	first := gjson.Get(m.Data.Serving.Request, "messages.0")
+	if isEmptyInRows := first.Get("role").Str == chat.System && first.Get("content").Raw == `""`; system != "" || isEmptyInRows {
 		c.Messages = []chat.Message{{Role: chat.System, Content: system}}
 	}
 	for i, turn := range turns {

@@ -43,6 +43,16 @@ func TestModelfileRendersTheTrainedPrompt(t *testing.T) {
 	}
 }
 
+func TestModelfileKeepsAnEmptySystemPrompt(t *testing.T) {
+	const withDefault = "{% if messages[0].role != 'system' %}<|im_start|>system\nDEFAULT<|im_end|>{% endif %}" + chatML
+	for request, isKept := range map[string]bool{`{"messages": [{"role": "system", "content": ""}]}`: true, `{}`: false} {
+		m := Model{Template: compile(t, withDefault), Data: record.Data{Serving: record.Serving{Request: request}}}
+		if got := m.ollamaTemplate(); got == "" || strings.Contains(got, "DEFAULT") == isKept {
+			t.Errorf("%s: got the template %q", request, got)
+		}
+	}
+}
+
 func TestModelfileHasTheTrainedVariables(t *testing.T) {
 	m := Model{Template: compile(t, chatML+"{{ effort }}"), Data: record.Data{Serving: record.Serving{Variables: `{"effort": "-low"}`}}}
 	if !strings.Contains(m.modelfile(), "assistant-low") {

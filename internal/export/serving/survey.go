@@ -28,6 +28,9 @@ const ExactAnswers = "scored by exact match"
 // The values of record.Serving.ToolFormat.
 const jsonCalls, xmlCalls, llamaCalls, otherCalls = "json", "xml", "llama", "other"
 
+// The values of record.Serving.ToolObstacle.
+const templateObstacle, typesObstacle, orderObstacle = "template", "schema_types", "argument_order"
+
 // The values of record.Serving.ThinkTags.
 const thinkTokens, thinkText = "tokens", "text"
 
@@ -81,6 +84,7 @@ func Survey(d *data.Data, episodes bool, sent record.Serving) record.Serving {
 	s.Tools = gjson.Get(s.Request, "tools").Raw
 	if rows.RowsWithTools > 0 {
 		s.ToolFormat = ToolFormat(templateOf(d))
+		s.ToolObstacle = toolObstacle(templateOf(d), rows)
 	}
 	if 2*rows.RowsWithTools > rows.Rows { // the sample has only last replies, which follow the calls
 		s.Answers = string(score.Calls)
@@ -96,7 +100,8 @@ func Inherit(s *record.Serving, d *data.Data, episodes bool, earlier trained.Rep
 	if d == nil || d.Tokenizer == nil {
 		return earlier
 	}
-	own := trained.Replies{CallsTools: earlier.CallsTools || s.ToolFormat != "", MaxTokens: earlier.MaxTokens}
+	s.ToolObstacle = cmp.Or(s.ToolObstacle, earlier.ToolObstacle)
+	own := trained.Replies{CallsTools: earlier.CallsTools || s.ToolFormat != "", ToolObstacle: s.ToolObstacle, MaxTokens: earlier.MaxTokens}
 	for _, x := range sampleOf(d) {
 		// The sample may lack the longest reply.
 		if room := 2 * len(d.Tokenizer.Encode(nil, x.Reply)); room > max(own.MaxTokens, trained.DefaultReplyTokens) {
@@ -232,4 +237,17 @@ func ToolFormat(t *chat.Template) string {
 		return llamaCalls
 	}
 	return otherCalls
+}
+
+// toolObstacle returns the record.Serving.ToolObstacle of rows with tools. t may be nil.
+func toolObstacle(t *chat.Template, rows chat.RequestSummary) string {
+	switch {
+	case t != nil && !strings.Contains(t.Source(), "tool_calls"):
+		return templateObstacle
+	case rows.HasForeignTypes:
+		return typesObstacle
+	case 10*rows.RowsMisordered > rows.RowsWithTools:
+		return orderObstacle
+	}
+	return ""
 }

@@ -107,6 +107,34 @@ func TestSurveyFindsAnswerKindAndTypicalRequest(t *testing.T) {
 	}
 }
 
+func TestLlamaServerNeedsCallsThatFitItsGrammar(t *testing.T) {
+	tok := testTokenizer(t)
+	for _, c := range []struct{ kind, arguments, want string }{
+		{"integer", `"a": 1, "b": 2, "c": 3`, ""},
+		{"integer", `"b": 2, "a": 1`, orderObstacle},
+		{"integer", `"a": 1, "c": 3, "b": 2`, orderObstacle},
+		{"int", `"a": 1, "b": 2`, typesObstacle},
+	} {
+		const row = `{"tools": [{"name": "f", "description": "d", "parameters": {"type": "object", "required": ["b", "a"], ` +
+			`"properties": {"c": {}, "a": {"type": %q}, "b": {}}}}], "messages": [{"role": "user", "content": "Q"}, ` +
+			`{"role": "assistant", "tool_calls": [{"name": "f", "arguments": {%s}}]}]}`
+		d, err := data.Open(t.Context(), rowSettings(t, recipeTemplate, fmt.Sprintf(row, c.kind, c.arguments)), data.Options{Tokenizer: tok})
+		must(t, err)
+		s := Survey(d, false, record.Serving{})
+		if obstacle := LlamaObstacle(record.Data{Serving: s}, false); s.ToolObstacle != c.want || (obstacle == "") != (c.want == "") {
+			t.Errorf("%+v: got %q, and the obstacle %q", c, s.ToolObstacle, obstacle)
+		}
+		var later record.Serving
+		if Inherit(&later, d, false, Inherit(&s, d, false, trained.Replies{})); later.ToolObstacle != c.want {
+			t.Errorf("%+v: a later stage has %q", c, later.ToolObstacle)
+		}
+		must(t, d.Close())
+	}
+	if got := toolObstacle(compile(t, chatML), chat.RequestSummary{}); got != templateObstacle {
+		t.Errorf("a template without calls has the obstacle %q", got)
+	}
+}
+
 // Python runs the printed code with a client that renders the request with transformers, as vLLM does.
 func TestExampleRequestRendersTrainedPromptInTransformers(t *testing.T) {
 	python, dir := os.Getenv("GOFSDP_PYTHON"), os.Getenv("GOFSDP_CHAT_TEMPLATES")
