@@ -38,12 +38,14 @@ var (
 	spacedNumber  = lazyregexp.New(`^-?[1-9]\d{0,2}(?:\pZ\d{3})+(?:\.\d+)?$`)
 	// labelledChoice matches an option with its text, such as "B. Paris" or \textbf{(B) } 12.
 	labelledChoice = lazyregexp.New(`(?s)^\$?(?:\\(?:text|math)[a-z]*\{ *\(?([A-J])[).] *\\? *\}|\(?([A-J])(?:\)|[.:] ))(.*)$`)
-	otherChoice    = lazyregexp.New(`(?:^|[\s,({])[A-J][).:]|(?:^|\b(?:or|and)\b|[,/])[\s(]*[A-J]\b[^\w\s]*$|^\s*(?:is|or|and)\b`)
+	otherChoice    = lazyregexp.New(`(?:^|[\s,({])[A-J][).:]|(?:^|\b(?:or|and|wait|actually|rather)\b|[,/])[\s(]*[A-J]\b[^\w\s]*$|^\s*(?:is|or|and)\b`)
 	// quantityWord matches words that scale a number, or are a variable.
 	quantityWord = lazyregexp.New(`ill?i?on|(?:[^n]|ten|seven|nin)ths?$|^(?:alpha|beta|gamma|delta|theta|lambda|sigma|omega|phi)$|[十百千万萬亿億兆成半或]`)
 	// plainFormula matches algebra without LaTeX, whose variables are lower-case letters.
 	plainFormula = lazyregexp.New(`^(?:[-+*/^=<>()\[\]{}.,:;$|!%√π≤≥∞\d ]|sqrt|sin|cos|tan|log|[a-z]{1,2}\b|[a-z]\d)+$`)
-	date         = lazyregexp.New(`^\d+[-/.]\d+[-/.]\d+$`)
+	// atoms matches the symbols around a double bond, as in C=O.
+	atoms = lazyregexp.New(`^[A-Z]{2}`)
+	date  = lazyregexp.New(`^\d+[-/.]\d+[-/.]\d+$`)
 
 	currencies = map[string]string{`\$`: "dollar", "€": "euro", "£": "pound", "¥": "¥"}
 	shortUnits = strings.Fields("cm mm km kg mg ml mL ft in yd mi lb lbs oz hr hrs mph sq")
@@ -139,6 +141,9 @@ func cutVariable(terms []term) (variable string, rest []term) {
 		return "", terms
 	}
 	name := terms[0].text
+	if atoms.MatchString(name + terms[n+1].text) {
+		return "", terms
+	}
 	if terms[0].isWord() && utf8.RuneCountInString(name) == 1 || name[:min(len(name), 1)] == `\` && quantityWord.MatchString(name[1:]) {
 		return canonical(terms[:n]), terms[n+1:]
 	}
