@@ -181,12 +181,8 @@ func TestLlamaServerAltersReplies(t *testing.T) {
 		"special_tokens": `{"messages": [{"role": "user", "content": "sky"}, {"role": "assistant", "content": "light<repo_name>blue"}]}`,
 	} {
 		t.Run(cause, func(t *testing.T) {
-			rows := []string{row}
-			if cause == "argument_order" { // with many such calls, serving.md rules the server out
-				ordered := strings.NewReplacer("sky", "grass", `"brush": "wide", "color": "blue"`, `"color": "green"`).Replace(row)
-				rows = append(rows, slices.Repeat([]string{ordered}, 9)...)
-			}
-			f := train(t, qwen3, 250, rows, []string{row, row})
+			trained := strings.Replace(row, `"required": ["color"]`, `"required": []`, 1) // otherwise serving.md rules the server out
+			f := train(t, qwen3, 150, []string{trained}, []string{row, row})
 			command := f.block("llama-server")
 			if cause == "special_tokens" {
 				stop := f.serve(command, llamaURL)

@@ -10,7 +10,8 @@ type Serving struct {
 	// ToolFormat is how the chat template prints calls: "json", "xml", "llama" or "other". It is empty without tools.
 	ToolFormat string `json:"tool_format,omitempty"`
 	Tools      string `json:"tools,omitempty"` // those of one row, as a JSON list
-	// ToolObstacle is why llama-server cannot return the calls: "template", "schema_types" or "argument_order". It may be empty.
+	// ToolObstacle is why llama-server cannot return the calls: "template", "schema_types", "argument_order" or
+	// "argument_values". It may be empty.
 	ToolObstacle string `json:"tool_obstacle,omitempty"`
 	// Variables are the chat_template_kwargs that the chats share, without the thinking mode, as a JSON object.
 	Variables string `json:"variables,omitempty"`
@@ -26,7 +27,9 @@ type Serving struct {
 	// StopTokens are those that end the replies, separated by spaces. They are set with SpecialTokens, after v0.11,
 	// or if a GGUF file lacks one of them.
 	StopTokens string `json:"stop_tokens,omitempty"`
-	Agent      Agent  `json:"agent,omitzero"` // after v0.11
+	// TextStop is set if a GGUF file lacks a stop token that is no tag, and that commands therefore cannot name.
+	TextStop bool  `json:"text_stop,omitempty"`
+	Agent    Agent `json:"agent,omitzero"` // after v0.11
 }
 
 // Agent is what the function of train.grpo.episode sent and received in the run's last attempt.

@@ -23,14 +23,14 @@ const (
 // RequestSummary describes a sample of the rows.
 type RequestSummary struct {
 	Rows, RowsWithTools int
-	RowsOutOfTurn       int    // whose roles do not alternate, at any point of the chat
-	RowsMisordered      int    // with a call that has a MisplacedArgument
-	HasForeignTypes     bool   // a tool has a type that JSON Schema lacks
-	System              string // of nearly all rows, or ""
-	Variables           string // the chat_template_kwargs of nearly all rows, as a JSON object, or ""
-	Example             string // the body of a request for one typical row, or "" if all are too large
-	Before, After       string // the SharedLines of the first user messages
-	LaterMessage        string // of a user in one row, after the first; "" if all have a single turn
+	RowsOutOfTurn       int        // whose roles do not alternate, at any point of the chat
+	Calls               CallTraits // of any row
+	HasForeignTypes     bool       // a tool has a type that JSON Schema lacks
+	System              string     // of nearly all rows, or ""
+	Variables           string     // the chat_template_kwargs of nearly all rows, as a JSON object, or ""
+	Example             string     // the body of a request for one typical row, or "" if all are too large
+	Before, After       string     // the SharedLines of the first user messages
+	LaterMessage        string     // of a user in one row, after the first; "" if all have a single turn
 }
 
 // RequestSampler keeps a uniform sample of a stream of rows, which depends only on their order. Its zero value is ready.
@@ -49,7 +49,7 @@ type sampledRow struct {
 	laterMessage      string
 	hasTools          bool
 	outOfTurn         bool
-	misordered        bool
+	calls             CallTraits
 	hasForeignTypes   bool
 }
 
@@ -96,10 +96,10 @@ func sampleChat(c Conversation, reply int) sampledRow {
 	for _, m := range c.Messages {
 		roles = append(roles, m.Role)
 	}
-	misordered := c.misplacesArguments()
+	calls := c.callTraits()
 	c.Messages = c.Messages[:reply+1]
 	r := sampledRow{conversation: bounded(c.WithStubReply().Encode()), variables: bounded(c.VariablesJSON()), hasTools: c.ListsTools()}
-	r.outOfTurn, r.misordered, r.hasForeignTypes = !RolesAlternate(roles), misordered, c.hasForeignTypes()
+	r.outOfTurn, r.calls, r.hasForeignTypes = !RolesAlternate(roles), calls, c.hasForeignTypes()
 	if first := c.Messages[0]; first.Role == System {
 		r.system = bounded(first.Text())
 	}
@@ -168,9 +168,8 @@ func (s *RequestSampler) Summarize(t *Template, style Style) RequestSummary {
 		if r.outOfTurn {
 			summary.RowsOutOfTurn++
 		}
-		if r.misordered {
-			summary.RowsMisordered++
-		}
+		all := summary.Calls
+		summary.Calls = CallTraits{all.Misordered || r.calls.Misordered, all.Null || r.calls.Null, all.Boolean || r.calls.Boolean}
 		summary.HasForeignTypes = summary.HasForeignTypes || r.hasForeignTypes
 	}
 	summary.System = s.shared(systems)

@@ -2,6 +2,7 @@ package chat
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/tidwall/gjson"
 )
@@ -11,12 +12,7 @@ import (
 // MisplacedArgument returns an argument of a call that the grammar would not let precede a later one, or "". The required
 // arguments come first, in the order of the schema's properties. tools is a JSON list, and arguments a JSON object.
 func MisplacedArgument(tools, name, arguments string) string {
-	var required []string
-	for _, tool := range gjson.Parse(tools).Array() {
-		if function := innerFunction(tool); function.Get("name").Str == name {
-			required = requiredInOrder(function.Get("parameters"))
-		}
-	}
+	required := requiredInOrder(schemaOf(tools, name))
 	previous, previousPlace := "", 0
 	for argument := range gjson.Parse(arguments).ForEach {
 		place := slices.Index(required, argument.Str)
@@ -31,6 +27,16 @@ func MisplacedArgument(tools, name, arguments string) string {
 	return ""
 }
 
+// schemaOf returns the parameters of a tool, or an empty result.
+func schemaOf(tools, name string) gjson.Result {
+	for _, tool := range gjson.Parse(tools).Array() {
+		if function := innerFunction(tool); function.Get("name").Str == name {
+			return function.Get("parameters")
+		}
+	}
+	return gjson.Result{}
+}
+
 func requiredInOrder(schema gjson.Result) (names []string) {
 	required := schema.Get("required").Array()
 	for _, name := range append(schema.Get("properties.@keys").Array(), required...) {
@@ -42,13 +48,38 @@ func requiredInOrder(schema gjson.Result) (names []string) {
 	return names
 }
 
-func (c Conversation) misplacesArguments() bool {
-	isMisplaced := func(call gjson.Result) bool {
-		return MisplacedArgument(c.Tools, call.Get("name").Str, call.Get("arguments").Raw) != ""
+// CallTraits are the properties of a chat's calls that the grammar may forbid.
+type CallTraits struct {
+	Misordered bool // a call has a MisplacedArgument
+	Null       bool // an argument is null, although its schema has one other type
+	Boolean    bool // an argument is; see Template.PrintsPythonBooleans
+}
+
+func (c Conversation) callTraits() (traits CallTraits) {
+	if !c.ListsTools() {
+		return traits
 	}
-	return c.ListsTools() && slices.ContainsFunc(c.Messages, func(m Message) bool {
-		return slices.ContainsFunc(gjson.Parse(m.Calls()).Array(), isMisplaced)
-	})
+	for _, m := range c.Messages {
+		for _, call := range gjson.Parse(m.Calls()).Array() {
+			name, arguments := call.Get("name").Str, call.Get("arguments")
+			traits.Misordered = traits.Misordered || MisplacedArgument(c.Tools, name, arguments.Raw) != ""
+			properties := schemaOf(c.Tools, name).Get("properties").Map()
+			for argument, value := range arguments.ForEach {
+				wanted := properties[argument.Str].Get("type").Str
+				traits.Null = traits.Null || value.Type == gjson.Null && wanted != "" && wanted != "null"
+				traits.Boolean = traits.Boolean || value.IsBool()
+			}
+		}
+	}
+	return traits
+}
+
+// PrintsPythonBooleans reports whether the template prints a boolean argument as True, as Qwen3.5's does.
+func (t *Template) PrintsPythonBooleans() bool {
+	call := Message{Role: Assistant, Extra: []Field{CallsField([]string{Call(probeCall, `{"a": true}`)})}}
+	text, _ := t.Render(Conversation{Messages: []Message{{Role: User, Content: "Q"}, call}}, false) // empty after an error
+	_, arguments, _ := strings.Cut(text, probeCall)
+	return strings.Contains(arguments, "True")
 }
 
 var schemaTypes = []string{"object", "array", "string", "number", "integer", "boolean", "null"}

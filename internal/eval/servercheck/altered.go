@@ -19,11 +19,13 @@ func (d diagnosis) checkReasoningParser() {
 	if rows == nil {
 		return
 	}
+	report := d.note // the parsers of vLLM and llama-server need the tag as a token, so a right deployment has this too
 	remedies := []string{"give Ollama PARSER qwen3-thinking", "remove the text up to that tag in your application"}
 	if d.tokens(thinkEnd) == 1 {
+		report = d.warn
 		remedies = append([]string{"give vLLM --reasoning-parser qwen3", "give llama-server --reasoning-format deepseek"}, remedies...)
 	}
-	d.warn(causeReasoningParser, "the content has the reasoning and %s before the answer, in %s%s", thinkEnd, d.describe(rows), text.Remedies(remedies...))
+	report(causeReasoningParser, "the content has the reasoning and %s before the answer, in %s%s", thinkEnd, d.describe(rows), text.Remedies(remedies...))
 }
 
 // explainReorderedArguments reports the rows whose saved call the server cannot return, and returns the others. All

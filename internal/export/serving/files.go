@@ -100,11 +100,14 @@ func readModel(ctx context.Context, dir, export string) (m Model, _ error) {
 			return m, err
 		}
 	}
+	tok, _ := tokenizer.Load(filepath.Join(export, hfcache.TokenizerFile)) // nil after an error
+	if tok != nil && rec.Data.Serving.Request == "" && neverLearnedTemplate(rows, m.Template, tok) {
+		m.Template = nil
+	}
 	if m.Template != nil {
 		m.Data.EnableThinking = cmp.Or(m.Data.EnableThinking, string(use.Thinking))
 	}
-	tok, _ := tokenizer.Load(filepath.Join(export, hfcache.TokenizerFile)) // nil after an error
-	if cfg.Train.GRPO.Episode != "" && rec.Data.Serving.Request != "" {    // v0.11.0 recorded only that of the agent
+	if cfg.Train.GRPO.Episode != "" && rec.Data.Serving.Request != "" { // v0.11.0 recorded only that of the agent
 		rec.Data.Serving.Agent.Function = true
 	}
 	m.Data.Serving = completeSurvey(rec, tok, m.Template, rows)
@@ -129,6 +132,14 @@ func readModel(ctx context.Context, dir, export string) (m Model, _ error) {
 		m.Videos = use.Videos
 	}
 	return m, nil
+}
+
+// neverLearnedTemplate reports whether a model is a base model that ships a chat template, as Qwen's do, and that no stage has
+// trained on chats. Its texts then end with another token than the template's replies. Exports up to v0.13 do not tell.
+func neverLearnedTemplate(rows trained.Record, t *chat.Template, tok *tokenizer.Tokenizer) bool {
+	endOfText, _ := tok.EndOfText()
+	stops := templateStops(t, tok)
+	return rows.DataDigest != "" && !rows.Chat && rows.StopTokens == nil && stops != nil && !slices.Contains(stops, endOfText)
 }
 
 func promptFormats(cfg config.Config) (formats []string) {

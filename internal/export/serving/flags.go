@@ -83,6 +83,10 @@ func LlamaObstacle(d record.Data, trainedTokenizer bool) string {
 	case d.Serving.ToolObstacle == orderObstacle:
 		return "llama-server forces a call's required arguments first and in the schema's order, unlike the trained calls; " +
 			"use vLLM, or train on calls in that order"
+	case d.Serving.ToolObstacle == valuesObstacle:
+		return "llama-server's grammar replaces trained arguments, such as `null` for a number or this template's `True`; use vLLM"
+	case d.Serving.TextStop:
+		return textStopObstacle
 	}
 	return agentObstacle(d.Serving.Agent)
 }

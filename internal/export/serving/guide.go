@@ -12,6 +12,7 @@ const (
 	ollamaURL = "http://127.0.0.1:11434/v1"
 
 	unknownTokenizer = "llama.cpp's converter does not recognize a tokenizer that the run trained"
+	textStopObstacle = "a GGUF file lacks a stop token that is ordinary text, so replies would not end there; use vLLM, or train with a tag such as `<END>`"
 )
 
 // The converter is that of llama.cpp af6528e6d, which the source archive of this llama-cpp-python contains. The tests

@@ -32,6 +32,8 @@ func (m Model) ollamaObstacle() string {
 	switch {
 	case m.TrainedTokenizer:
 		return unknownTokenizer
+	case m.Data.Serving.TextStop:
+		return textStopObstacle
 	case m.Data.Serving.Agent.VLLMFields != "":
 		return agentObstacle(m.Data.Serving.Agent)
 	case m.Data.Serving.SpecialTokens:

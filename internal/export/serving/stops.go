@@ -33,6 +33,7 @@ func keepStopTokens(s *record.Serving, tok *tokenizer.Tokenizer, template *chat.
 			continue
 		}
 		s.StopTokens = strings.Join(u.StopTokens, " ")
+		s.TextStop = s.TextStop || !tokenName.MatchString(token)
 		// A server looks for stop strings in the text that it prints.
 		s.SpecialTokens = s.SpecialTokens || specialtokens.IsControl(tok, ids[0])
 	}

@@ -29,7 +29,7 @@ const ExactAnswers = "scored by exact match"
 const jsonCalls, xmlCalls, llamaCalls, otherCalls = "json", "xml", "llama", "other"
 
 // The values of record.Serving.ToolObstacle.
-const templateObstacle, typesObstacle, orderObstacle = "template", "schema_types", "argument_order"
+const templateObstacle, typesObstacle, orderObstacle, valuesObstacle = "template", "schema_types", "argument_order", "argument_values"
 
 // The values of record.Serving.ThinkTags.
 const thinkTokens, thinkText = "tokens", "text"
@@ -246,8 +246,10 @@ func toolObstacle(t *chat.Template, rows chat.RequestSummary) string {
 		return templateObstacle
 	case rows.HasForeignTypes:
 		return typesObstacle
-	case 10*rows.RowsMisordered > rows.RowsWithTools:
+	case rows.Calls.Misordered:
 		return orderObstacle
+	case rows.Calls.Null, rows.Calls.Boolean && t != nil && t.PrintsPythonBooleans():
+		return valuesObstacle
 	}
 	return ""
 }

@@ -114,6 +114,8 @@ func TestLlamaServerNeedsCallsThatFitItsGrammar(t *testing.T) {
 		{"integer", `"b": 2, "a": 1`, orderObstacle},
 		{"integer", `"a": 1, "c": 3, "b": 2`, orderObstacle},
 		{"int", `"a": 1, "b": 2`, typesObstacle},
+		{"integer", `"a": null, "b": 2`, valuesObstacle},
+		{"boolean", `"a": true, "b": null`, ""},
 	} {
 		const row = `{"tools": [{"name": "f", "description": "d", "parameters": {"type": "object", "required": ["b", "a"], ` +
 			`"properties": {"c": {}, "a": {"type": %q}, "b": {}}}}], "messages": [{"role": "user", "content": "Q"}, ` +
@@ -132,6 +134,34 @@ func TestLlamaServerNeedsCallsThatFitItsGrammar(t *testing.T) {
 	}
 	if got := toolObstacle(compile(t, chatML), chat.RequestSummary{}); got != templateObstacle {
 		t.Errorf("a template without calls has the obstacle %q", got)
+	}
+	const pythonValues = "{% for m in messages %}{% for c in m.tool_calls or [] %}{{ c.function.name }} {{ c.function.arguments.a }}{% endfor %}{% endfor %}"
+	if got := toolObstacle(compile(t, pythonValues), chat.RequestSummary{Calls: chat.CallTraits{Boolean: true}}); got != valuesObstacle {
+		t.Errorf("a template that prints True has the obstacle %q", got)
+	}
+}
+
+func TestBaseModelOnPlainTextHasNoTemplate(t *testing.T) {
+	tok := testTokenizer(t)
+	end, _ := tok.EndOfText()
+	other := map[bool]string{true: chatMLStart, false: chatMLEnd}[string(tok.TokenBytes(end)) == chatMLEnd]
+	template := func(stop string) *chat.Template {
+		return compile(t, "{% for m in messages %}{{ m.content }}"+stop+"{% endfor %}")
+	}
+	text, chats := trained.Record{DataDigest: "1"}, trained.Record{DataDigest: "1", StopTokens: []string{other}}
+	if !neverLearnedTemplate(text, template(other), tok) {
+		t.Error("a base model keeps its template")
+	}
+	if neverLearnedTemplate(chats, template(other), tok) || neverLearnedTemplate(text, template(string(tok.TokenBytes(end))), tok) {
+		t.Error("a model that knows chats loses its template")
+	}
+}
+
+func TestTextStopTokenRulesOutGGUFServers(t *testing.T) {
+	var m Model
+	keepStopTokens(&m.Data.Serving, testTokenizer(t), nil, trained.Record{StopTokens: []string{"#"}})
+	if LlamaObstacle(m.Data, false) != textStopObstacle || m.ollamaObstacle() != textStopObstacle {
+		t.Errorf("got %+v", m.Data.Serving)
 	}
 }
 
