@@ -88,7 +88,7 @@ func printLocation(out io.Writer, dir string, shared, finished bool) {
 	results, hasCheckpoints := withoutCheckpoints(dir)
 	partial := finished && hasCheckpoints
 	host, _ := os.Hostname()
-	command := text.ShellJoin("scp", "-r", host+":"+dir, local)
+	command := text.ShellJoin("scp", "-r", host+":"+dir, ".") // with local as the target, a second copy would go inside the first
 	if partial {
 		command = text.ShellJoin("rsync", "-a", "--exclude", "/"+checkpoints, host+":"+dir+"/", local)
 	}

@@ -210,8 +210,8 @@ func TestCopyCommandSkipsCheckpointsOfFinishedRun(t *testing.T) {
 		want            string // the arguments of all calls
 	}{
 		{"", "a b", true, "-a|--exclude|/checkpoint_*|" + host + ":a b/|./a b|"},
-		{"", "a b", false, "-r|" + host + ":a b|./a b|"},
-		{"", "c", true, "-r|" + host + ":c|./c|"},
+		{"", "a b", false, "-r|" + host + ":a b|.|"},
+		{"", "c", true, "-r|" + host + ":c|.|"},
 		{"yes", "a b", true, kubectl + "a b/logs|./a b/logs|" + kubectl + "a b/model|./a b/model|"},
 		{"yes", "a b", false, kubectl + "a b|./a b|"},
 		{"yes", "c", true, kubectl + "c|./c|"},
