@@ -87,7 +87,8 @@ func ofTask(t *record.Task) Verdict {
 	case objection != "":
 		return NotBetter.because(fmt.Sprintf("the %s is not clearly higher than before training", h.Metric), "score more rows", "read the replies")
 	case t.Change == nil:
-		return Unknown.because(fmt.Sprintf("the %s before training was not measured", h.Metric), "set train.task.before to true")
+		return Unknown.because(fmt.Sprintf("the %s before training was not measured", h.Metric),
+			"set train.task.before to true in a new run, since a resumed one cannot measure it")
 	}
 	if _, inexact := judgeAccuracy(t, 0); inexact != "" && t.Graded == nil {
 		return Better.because("the numbers are clearly closer to the answers than before training, and than their mean, though seldom exact")
