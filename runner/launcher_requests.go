@@ -26,7 +26,7 @@ func (c *coordinator) answer(ctx context.Context, request string) ([]byte, error
 	case requestListing:
 		return c.listing, nil
 	case requestHistory:
-		return c.readHistory(ctx), nil
+		return c.readHistory(ctx)
 	case requestVacate:
 		return nil, c.storage.vacate(context.WithoutCancel(ctx), modelDir, step)
 	case requestRestart:

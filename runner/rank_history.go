@@ -22,7 +22,11 @@ func (r *registeredRank) checkWithHistory(
 	check := func(log func(string, ...any)) (*train.Run, error) {
 		return train.Check(ctx, *work, env, r.backend.Device.Info(), log)
 	}
-	from, base := &r.spec.Resume, earlier.History(ctx)
+	base, err := earlier.History(ctx)
+	if err != nil {
+		return nil, err
+	}
+	from := &r.spec.Resume
 	if from.Step == 0 {
 		work.History = base
 		return check(log)
@@ -74,12 +78,15 @@ func (r *preparedRank) sendHistory() error {
 }
 
 // readHistory returns the history of the run, or else of the one whose checkpoint it continues. It is nil without either.
-func (c *coordinator) readHistory(ctx context.Context) []byte {
+func (c *coordinator) readHistory(ctx context.Context) ([]byte, error) {
 	if c.dir != nil {
 		if content, err := os.ReadFile(filepath.Join(c.dir.Path(), history.File)); err == nil {
-			return content
+			return content, nil
 		}
 	}
-	content, _ := store.ReadFile(ctx, store.Join(parentOf(c.spec.Resume.Dir), history.File))
-	return content
+	content, err := store.ReadFile(ctx, store.Join(parentOf(c.spec.Resume.Dir), history.File))
+	if store.IsOutage(err) {
+		return nil, err
+	}
+	return content, nil
 }

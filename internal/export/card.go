@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io/fs"
 	"os"
 	"path"
 	"slices"
@@ -82,7 +83,7 @@ func checkpointBase(ctx context.Context, dir string, m *checkpoint.Manifest, wei
 // recordOf returns what is known of a step in a checkpoint. Only the run.json beside it has
 // all results of the step that the run exported.
 func recordOf(ctx context.Context, dir string, m *checkpoint.Manifest, step int) *record.Run {
-	run := readRecord(ctx, store.Join(dir, ".."))
+	run, _ := readRecord(ctx, store.Join(dir, "..")) // a card does without it
 	if fingerprint, _ := run.Data.Fingerprint.Get(); fingerprint != m.DataFingerprint {
 		run = record.Run{}
 	}
@@ -107,12 +108,16 @@ func hasFinalExport(r *record.Run) bool {
 	return r.ExportedStep > 0 && (!r.Resumable || r.ExportedStep == r.BestStep)
 }
 
-// readRecord returns the run.json of a run, or an empty record if it cannot be read.
-func readRecord(ctx context.Context, run string) (rec record.Run) {
-	if content, err := store.ReadFile(ctx, store.Join(run, "run.json")); err != nil || json.Unmarshal(content, &rec) != nil {
-		return record.Run{}
+// readRecord returns the run.json of a run, or an empty record if it has none or an invalid one. Only S3 gives errors.
+func readRecord(ctx context.Context, run string) (rec record.Run, _ error) {
+	content, err := store.ReadFile(ctx, store.Join(run, "run.json"))
+	if err != nil && store.IsURI(run) && !errors.Is(err, fs.ErrNotExist) {
+		return rec, err
 	}
-	return rec
+	if json.Unmarshal(content, &rec) != nil {
+		return record.Run{}, nil
+	}
+	return rec, nil
 }
 
 // adapterCard returns the model card and license files for the adapter at source, on the base src.
@@ -144,7 +149,8 @@ func adapterCard(
 // exportedTraining describes the export of a finished run, for which an earlier release wrote
 // no card. It is empty if the run has no checkpoint.
 func exportedTraining(ctx context.Context, run string) modelcard.Training {
-	step, finished := exportedStep(ctx, run)
+	rec, _ := readRecord(ctx, run) // a card does without it
+	step, finished := rec.ExportedStep, hasFinalExport(&rec)
 	if dirs, err := checkpoint.Find(ctx, run); err == nil && finished {
 		if m, err := checkpoint.Load(ctx, dirs[0]); err == nil {
 			return modelcard.Describe(m.CardSettings(), recordOf(ctx, dirs[0], m, step))

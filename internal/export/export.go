@@ -21,6 +21,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/checkpoint/peft"
 	"github.com/gofsdp/gofsdp/internal/export/modelcard"
 	"github.com/gofsdp/gofsdp/internal/fetch"
+	"github.com/gofsdp/gofsdp/internal/record"
 	"github.com/gofsdp/gofsdp/internal/safetensors"
 	"github.com/gofsdp/gofsdp/internal/safetensors/floats"
 	"github.com/gofsdp/gofsdp/internal/storage/hfcache"
@@ -85,7 +86,12 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	if hasWeights, _ := hfcache.CheckWeights(path); hasWeights && !hasAdapter(ctx, path) {
 		return path, convertModel(ctx, path, out, o)
 	}
-	source, m, rounding, err := newest(ctx, path)
+	rec, err := readRecord(ctx, path)
+	if err != nil {
+		return "", err
+	}
+	exported, finished := rec.ExportedStep, hasFinalExport(&rec)
+	source, m, rounding, err := newest(ctx, path, &rec)
 	if err != nil {
 		return "", err
 	}
@@ -96,7 +102,7 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 	if m != nil {
 		step = m.Step
 	}
-	if exported, finished := exportedStep(ctx, path); finished && exported < step && exported == m.BestStep() {
+	if finished && exported < step && exported == m.BestStep() {
 		state, step = checkpoint.BestWeights, exported
 		o.Log("exporting step %d, the best, as the run did; name %s for step %d", step, source, m.Step)
 	} else if finished && m != nil && exported != step {
@@ -214,7 +220,7 @@ func (o Options) noteLayout(l layout.Layout, source string) {
 
 // newest returns the checkpoint or adapter that path denotes, a checkpoint's manifest, and
 // how the run rounds its export. Of a run, that is its exported adapter unless a checkpoint is later.
-func newest(ctx context.Context, path string) (dir string, _ *checkpoint.Manifest, _ floats.Rounding, _ error) {
+func newest(ctx context.Context, path string, rec *record.Run) (dir string, _ *checkpoint.Manifest, _ floats.Rounding, _ error) {
 	rounding := floats.Rounding{Merged: true}
 	if hasAdapter(ctx, path) {
 		return path, nil, rounding, nil
@@ -227,7 +233,7 @@ func newest(ctx context.Context, path string) (dir string, _ *checkpoint.Manifes
 			rounding = m.Rounding()
 		}
 	}
-	step, finished := exportedStep(ctx, path)
+	step, finished := rec.ExportedStep, hasFinalExport(rec)
 	if exported := store.Join(path, "adapter"); hasAdapter(ctx, exported) && (err != nil || finished || step >= m.Step) {
 		return exported, nil, rounding, nil
 	}
@@ -251,12 +257,6 @@ func hasAdapter(ctx context.Context, dir string) bool {
 	}
 	_, err := store.Head(ctx, store.Join(dir, hfcache.AdapterWeightsFile))
 	return err == nil
-}
-
-// exportedStep returns the step of a run's export, or 0 if it has none or its record cannot be read.
-func exportedStep(ctx context.Context, run string) (step int, finished bool) {
-	rec := readRecord(ctx, run)
-	return rec.ExportedStep, hasFinalExport(&rec)
 }
 
 func readAdapter(ctx context.Context, f *peft.Folder, o Options) (x peft.Export, a *peft.Adapter, src model.Source, err error) {

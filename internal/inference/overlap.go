@@ -16,7 +16,10 @@ const allowLeaks = "--set data.allow=" + data.AllowLeakedRows
 
 // applyHistory makes the reading of the rows find those that any stage of the model has trained on, and leave them out.
 func (j Job) applyHistory(ctx context.Context, in trained.Input) error {
-	h := in.Trained.History(ctx)
+	h, err := in.Trained.History(ctx)
+	if err != nil {
+		return err
+	}
 	if allowed := in.Rows.Allows(data.AllowLeakedRows); !h.Prompts.IsEmpty() || h.Missing && !allowed {
 		in.Rows.Seen = &data.SeenFilter{History: h.Prompts, Keep: allowed, Missing: h.Missing && !allowed}
 	}

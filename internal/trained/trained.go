@@ -107,10 +107,13 @@ func (m *Model) readRun(ctx context.Context, name string, stages int) {
 func (m *Model) readRunIn(ctx context.Context, dir, base string, stages int) {
 	file := dir + configFile
 	text, err := store.ReadFile(ctx, file)
-	if err != nil {
-		return
+	var content []byte
+	if err == nil {
+		content, err = store.ReadFile(ctx, dir+"run.json")
 	}
-	content, err := store.ReadFile(ctx, dir+"run.json")
+	if store.IsOutage(err) {
+		m.ConfigErr = err
+	}
 	if err != nil {
 		return
 	}
