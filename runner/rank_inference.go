@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/gofsdp/gofsdp/fsdp"
@@ -39,7 +41,7 @@ type inferenceRank struct {
 type inferenceInputs struct {
 	Model, ChatTemplate, ImageRoot string
 	Data                           []string
-	Weights, Adapter               string // digests
+	Weights, Adapter, Settings     string // digests
 }
 
 // infer runs the phases after register for a configuration with train.inference.
@@ -146,6 +148,10 @@ func (r *inferenceRank) download(work train.Work, use modelUse) (in inferenceInp
 	if err != nil || src.WeightsErr != nil || !src.HasWeights {
 		return in, nil // opening the model reports it
 	}
+	in.Settings = settingsDigest(src.Dir)
+	if a != nil {
+		in.Settings += settingsDigest(a.Dir)
+	}
 	weights, err := hf.OpenWeights(src.Dir, src.Config)
 	if err != nil {
 		return in, err
@@ -156,6 +162,15 @@ func (r *inferenceRank) download(work train.Work, use modelUse) (in inferenceInp
 	}
 	in.Adapter, err = a.Digest()
 	return in, cmp.Or(err, a.CheckBase(r.ctx, src.Dir, weights, in.Weights))
+}
+
+// settingsDigest hashes the files in dir that change a model's replies, but neither its weights nor its prompts.
+func settingsDigest(dir string) (digest string) {
+	for _, name := range []string{"config.json", "generation_config.json"} {
+		content, _ := os.ReadFile(filepath.Join(dir, name)) // opening the model reports a file that it needs
+		digest += record.Hash(content)
+	}
+	return digest
 }
 
 // plan returns this rank's plan for a pass. It checks that all ranks and attempts have the same input.
@@ -199,7 +214,9 @@ func (r *inferenceRank) plan(o fsdp.Options, d autoplan.Demand) (*fsdp.Plan, err
 	return plan, cmp.Or(r.send(event{Record: &r.rec}), r.endPhase(r.ctx, "prepare"))
 }
 
-func (r *inferenceRank) compareInputs(fingerprint string) error {
+// compareInputs adds the model's settings to the digest of its weights and the rows, which was the fingerprint of earlier releases.
+func (r *inferenceRank) compareInputs(digest string) error {
+	fingerprint := record.Hash([]byte(digest + r.inputs.Settings))
 	all, err := r.allGather("fingerprint", fingerprint)
 	if err != nil {
 		return err
@@ -207,7 +224,7 @@ func (r *inferenceRank) compareInputs(fingerprint string) error {
 	if other := slices.IndexFunc(all, func(f string) bool { return f != all[0] }); other >= 0 {
 		return exit.User(fmt.Errorf("the model or the rows differ between %s and %s; put the same files on all nodes", r.nodeNames[other/r.start.LocalRanks], r.nodeNames[0]))
 	}
-	if earlier := r.spec.Replies; earlier.Count > 0 && earlier.Fingerprint != fingerprint {
+	if earlier := r.spec.Replies; earlier.Count > 0 && earlier.Fingerprint != fingerprint && earlier.Fingerprint != digest {
 		return exit.User(fmt.Errorf("run.name: %s has replies to %s from another model, input or sampling; restore those, or choose another name", r.storage.location(), text.Count(earlier.Count, "row")))
 	}
 	r.rec.Data.Fingerprint = record.Known(fingerprint)
