@@ -150,6 +150,9 @@ func (c *coordinator) writeRecord() error {
 func (c *coordinator) handle(rank int, e event) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if err := c.dir.checkOwner(); err != nil {
+		return err
+	}
 	if e.Record != nil {
 		c.adopt(*e.Record)
 	}

@@ -34,6 +34,9 @@ func (c *coordinator) finish(ctx context.Context, err error) (Result, error) {
 		return Result{}, err
 	}
 	defer c.dir.release()
+	if err := c.dir.checkOwner(); err != nil {
+		return Result{}, err
+	}
 	if rejected && c.spec.Cluster && attempted && !mayHaveTrained(c.previous) {
 		harmless = false    // the record is the only evidence of what the nodes had
 		_ = c.writeConfig() // a reopened run still has the earlier one

@@ -141,6 +141,21 @@ func (d *runDir) acquire() (err error) {
 
 func (d *runDir) release() { d.lock.Close() }
 
+// checkOwner returns an error if the directory was removed, and another run now has its name. The lock file tells:
+// while this launcher's is open, no new file can have its inode.
+func (d *runDir) checkOwner() error {
+	if d == nil {
+		return nil
+	}
+	held, heldErr := d.lock.Stat()
+	current, err := os.Stat(filepath.Join(d.Path(), lockFile))
+	if heldErr != nil || err != nil || os.SameFile(held, current) {
+		return nil
+	}
+	return exit.WithCause(fmt.Errorf("another run has replaced the directory %s, so this one stopped without saving", d.Path()),
+		exit.CauseLockLost)
+}
+
 // archive moves an ended attempt's diagnostics to logs/attempt-N, where they cannot pass
 // for the next attempt's, and removes its partial files.
 func (d *runDir) archive(attempt int) (err error) {
