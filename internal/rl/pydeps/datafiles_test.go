@@ -36,3 +36,28 @@ if __name__ == "__main__":
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestDataFilesMatchPatterns(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.MkdirAll("code/words", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	const here = "HERE = Path(__file__).parent\n"
+	for source, want := range map[string][]string{
+		here + `(HERE / "words").glob("*.txt")`: {"code/words/en.txt"},
+		here + `HERE / "words" / f"{lang}.txt"`: {"code/words/en.txt"},
+		here + `HERE.glob("*.txt")`:             {"code/notes.txt"},
+		`glob.glob("code/words/*.txt")`:         {"code/words/en.txt"},
+		`sandbox.glob("*.txt")`:                 nil,
+		here + `open(f"{folder}/{name}.txt")`:   nil,
+	} {
+		for name, content := range map[string]string{"code/r.py": source, "code/words/en.txt": "", "code/notes.txt": "", "other.txt": ""} {
+			if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := DataFiles(".", nil, []string{"code/r.py"}); !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", source, got, want)
+		}
+	}
+}
