@@ -183,9 +183,9 @@ func (b *Binding) reset(f *field) {
 		for _, child := range f.fields {
 			b.reset(child)
 		}
-		return
+	} else if !slices.Contains(resumeKeys, f.key) {
+		f.set(f.initial, Source{})
 	}
-	f.set(f.initial, Source{})
 }
 
 // set gives f a value. Lists are copied: the caller may append to what it finds in its struct.

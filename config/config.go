@@ -30,6 +30,9 @@ type Config struct {
 // Cluster names the sections that --cluster replaces.
 var Cluster = []string{"scaling", "run"}
 
+// resumeKeys survive that replacement, because they say what is trained, and not where.
+var resumeKeys = []string{"run.checkpoint.resume_from", "run.checkpoint.allow_changes"}
+
 // Scaling says what computes. Its name is Ray Train's.
 type Scaling struct {
 	Workers   int           `yaml:"num_workers" default:"1" min:"1" max:"65536" help:"World size: the number of ranks, each one process with one device."`

@@ -144,6 +144,16 @@ func TestReplaceResetsOnlyTheSectionsInTheFile(t *testing.T) {
 	}
 }
 
+func TestReplaceKeepsTheCheckpointToResume(t *testing.T) {
+	var cfg config.Config
+	b := config.Bind(&cfg)
+	b.Load("run.yaml", []byte("run: {checkpoint: {resume_from: /runs/a, num_to_keep: 7}}"))
+	b.Replace("cluster.yaml", []byte("run: {storage_path: /fsx}"), config.Cluster...)
+	if got := cfg.Run.Checkpoint; got.ResumeFrom != "/runs/a" || got.NumToKeep == 7 {
+		t.Errorf("got %+v", got)
+	}
+}
+
 func TestAFileThatCannotBeReadIsAMistakeByName(t *testing.T) {
 	var r run
 	b := config.Bind(&r)

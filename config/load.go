@@ -71,7 +71,7 @@ func (b *Binding) Load(name string, text []byte) {
 }
 
 // Replace resets each top-level section that a YAML text has to its defaults, and then takes its values from that
-// text alone. The text may have only the named sections.
+// text alone, except for resumeKeys. The text may have only the named sections.
 func (b *Binding) Replace(name string, text []byte, sections ...string) {
 	b.inputs = append(b.inputs, name)
 	only := &field{}
