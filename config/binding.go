@@ -178,12 +178,12 @@ func (f *field) parse(text string) (reflect.Value, error) {
 }
 
 // reset puts the defaults of f and of what is below it in place.
-func (b *Binding) reset(f *field) {
+func (b *Binding) reset(f *field, keep ...string) {
 	if f.isSection() {
 		for _, child := range f.fields {
-			b.reset(child)
+			b.reset(child, keep...)
 		}
-	} else if !slices.Contains(resumeKeys, f.key) {
+	} else if !slices.Contains(keep, f.key) {
 		f.set(f.initial, Source{})
 	}
 }

@@ -90,7 +90,7 @@ func (b *Binding) Replace(name string, text []byte, sections ...string) {
 				filepath.Base(name), strings.Join(sections, " and "))
 			continue
 		} else if f != nil {
-			b.reset(f)
+			b.reset(f, resumeKeys...)
 		}
 		rest = append(rest, pair)
 	}
