@@ -141,19 +141,24 @@ func (d *runDir) acquire() (err error) {
 
 func (d *runDir) release() { d.lock.Close() }
 
-// checkOwner returns an error if the directory was removed, and another run now has its name. The lock file tells:
-// while this launcher's is open, no new file can have its inode.
+// checkOwner is checkDirOwner for this launcher. d may be nil.
 func (d *runDir) checkOwner() error {
 	if d == nil {
 		return nil
 	}
-	held, heldErr := d.lock.Stat()
-	current, err := os.Stat(filepath.Join(d.Path(), lockFile))
-	if heldErr != nil || err != nil || os.SameFile(held, current) {
+	held, _ := d.lock.Stat()
+	return checkDirOwner(d.Path(), held)
+}
+
+// checkDirOwner returns an error if dir was removed, and another run now has its name. held is the run's lock file, or nil.
+// The launcher keeps that file open, so no new one can have its inode.
+func checkDirOwner(dir string, held os.FileInfo) error {
+	current, err := os.Stat(filepath.Join(dir, lockFile))
+	if held == nil || err != nil || os.SameFile(held, current) {
 		return nil
 	}
-	return exit.WithCause(fmt.Errorf("another run has replaced the directory %s, so this one stopped without saving", d.Path()),
-		exit.CauseLockLost)
+	err = fmt.Errorf("another run has replaced the directory %s, so this one stopped without saving", dir)
+	return exit.WithCause(err, exit.CauseLockLost)
 }
 
 // archive moves an ended attempt's diagnostics to logs/attempt-N, where they cannot pass

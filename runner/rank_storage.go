@@ -43,9 +43,11 @@ type rankStorage interface {
 type exportStream func(create func(name string) (io.WriteCloser, error)) error
 
 func newRankStorage(r *rank) (s rankStorage) {
-	s = sharedDir{r}
+	lock, _ := os.Stat(filepath.Join(r.start.Dir, lockFile)) // without it, nothing is checked
+	dir := sharedDir{r, lock}
+	s = dir
 	if remote, ok := r.session.(remoteSession); ok && !r.start.Shared {
-		s = launcherDisk{sharedDir{r}, remote.Client}
+		s = launcherDisk{dir, remote.Client}
 	}
 	if r.spec.URI != "" {
 		return s3Bucket{r, s}
@@ -54,7 +56,10 @@ func newRankStorage(r *rank) (s rankStorage) {
 }
 
 // sharedDir is a run directory that this node mounts.
-type sharedDir struct{ *rank }
+type sharedDir struct {
+	*rank
+	lock os.FileInfo // the launcher's lock file when the rank started
+}
 
 func (sharedDir) shared() bool                      { return true }
 func (sharedDir) checkAccess(context.Context) error { return nil }
@@ -63,13 +68,26 @@ func (s sharedDir) location(name ...string) string {
 	return store.Join(cmp.Or(s.spec.Dir, s.start.Dir), name...)
 }
 
+func (s sharedDir) checkOwner() error {
+	if local, ok := s.session.(localSession); ok { // its launcher creates the directory after the rank has started
+		return local.c.dir.checkOwner()
+	}
+	return checkDirOwner(s.start.Dir, s.lock)
+}
+
 func (s sharedDir) writeCheckpointFile(step int, name string, fill func(io.Writer) error) error {
+	if err := s.checkOwner(); err != nil {
+		return err
+	}
 	return storeFile(filepath.Join(s.start.Dir, checkpoint.StagingName(step, s.start.Attempt), name), fill)
 }
 
 func (s sharedDir) export(dir exportDir, stream exportStream) error {
 	if s.start.Rank != 0 {
 		return stream(nil)
+	}
+	if err := s.checkOwner(); err != nil {
+		return err
 	}
 	path := filepath.Join(s.start.Dir, dir.name)
 	return atomicfile.WriteNewDir("the "+dir.name, path, stream)
