@@ -49,7 +49,7 @@ func (c *checkpointVerifyCommand) Run(a *app) error {
 }
 
 type checkpointExportCommand struct {
-	Path      string `arg:"" help:"Checkpoint, run or adapter directory, local or s3://, or a local model directory."`
+	Path      string `arg:"" help:"Checkpoint, run, adapter or model directory, local or s3://."`
 	Out       string `arg:"" help:"Directory to create, local or s3://."`
 	Precision string `default:"auto" enum:"auto,f32,bf16" help:"Type of the exported weights: f32 or bf16. auto is bf16 for a bf16 base or a model directory, and otherwise f32."`
 	Rounding  string `default:"auto" enum:"auto,nearest,stochastic" help:"How bf16 weights are rounded: nearest, or stochastic, which keeps small updates on average. auto follows train.export_rounding of the run."`

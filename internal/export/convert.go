@@ -20,6 +20,10 @@ func convertModel(ctx context.Context, dir, out string, o Options) error {
 	if o.AdapterOnly || o.Base != "" {
 		return fmt.Errorf("%s is a whole model; leave out --adapter and --base", dir)
 	}
+	dir, err := fetch.Dir(ctx, dir, "*")
+	if err != nil {
+		return err
+	}
 	if err := fetch.CheckUnused(dir+"/", hub.Options{Log: o.Log}); err != nil {
 		return err
 	}

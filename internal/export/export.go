@@ -83,7 +83,7 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 		}
 		o.prompts = prompts
 	}
-	if hasWeights, _ := hfcache.CheckWeights(path); hasWeights && !hasAdapter(ctx, path) {
+	if hasModel(ctx, path) && !hasAdapter(ctx, path) {
 		return path, convertModel(ctx, path, out, o)
 	}
 	rec, err := readRecord(ctx, path)
@@ -107,7 +107,7 @@ func Write(ctx context.Context, path, out string, o Options) (source string, _ e
 		o.Log("exporting step %d, the best, as the run did; name %s for step %d", step, source, m.Step)
 	} else if finished && m != nil && exported != step {
 		final := store.Join(path, "model")
-		if hasWeights, _ := hfcache.CheckWeights(final); hasWeights && !o.AdapterOnly && o.Base == "" {
+		if hasModel(ctx, final) && !o.AdapterOnly && o.Base == "" {
 			return final, convertModel(ctx, final, out, o)
 		}
 		return "", fmt.Errorf("no checkpoint has step %d, which the run exported to %s:\n  - use that directory\n  - or name %s to export step %d",
@@ -249,6 +249,17 @@ func checkSeparate(name, dir string) error {
 		return fmt.Errorf("%s holds both a model and an adapter; %s", name, hfcache.SeparateHint)
 	}
 	return nil
+}
+
+func hasModel(ctx context.Context, dir string) bool {
+	if !store.IsURI(dir) {
+		hasWeights, _ := hfcache.CheckWeights(dir)
+		return hasWeights
+	}
+	return slices.ContainsFunc([]string{hfcache.WeightsFile, hfcache.IndexFile}, func(name string) bool {
+		_, err := store.Head(ctx, store.Join(dir, name))
+		return err == nil
+	})
 }
 
 func hasAdapter(ctx context.Context, dir string) bool {
