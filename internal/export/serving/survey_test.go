@@ -120,14 +120,16 @@ func TestLlamaServerNeedsCallsThatFitItsGrammar(t *testing.T) {
 		const row = `{"tools": [{"name": "f", "description": "d", "parameters": {"type": "object", "required": ["b", "a"], ` +
 			`"properties": {"c": {}, "a": {"type": %q}, "b": {}}}}], "messages": [{"role": "user", "content": "Q"}, ` +
 			`{"role": "assistant", "tool_calls": [{"name": "f", "arguments": {%s}}]}]}`
-		d, err := data.Open(t.Context(), rowSettings(t, recipeTemplate, fmt.Sprintf(row, c.kind, c.arguments)), data.Options{Tokenizer: tok})
+		settings := rowSettings(t, recipeTemplate, fmt.Sprintf(row, c.kind, c.arguments))
+		d, err := data.Open(t.Context(), settings, data.Options{Tokenizer: tok})
 		must(t, err)
 		s := Survey(d, false, record.Serving{})
 		if obstacle := LlamaObstacle(record.Data{Serving: s}, false); s.ToolObstacle != c.want || (obstacle == "") != (c.want == "") {
 			t.Errorf("%+v: got %q, and the obstacle %q", c, s.ToolObstacle, obstacle)
 		}
 		var later record.Serving
-		if Inherit(&later, d, false, Inherit(&s, d, false, trained.Replies{})); later.ToolObstacle != c.want {
+		Inherit(&later, d, false, Inherit(&s, d, false, trained.Replies{}))
+		if later.ToolObstacle != c.want {
 			t.Errorf("%+v: a later stage has %q", c, later.ToolObstacle)
 		}
 		must(t, d.Close())
