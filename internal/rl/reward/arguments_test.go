@@ -37,7 +37,7 @@ def verl(solution_str, ground_truth): return ground_truth == "72"
 		Where: "q.csv:2", Prompt: `[{"role": "user", "content": "Sum?"}]`, Rendered: "Sum?<think>\n",
 		Row: `{"id": 4, "level": null, "target": "72"}`, Text: "It is\n72", Transcript: "It is\n72", Answer: "72",
 	}
-	if got := scoresOf(t, s, 0, []Completion{c}); got != "[[0] [1] [0]]" {
+	if got := scoresOf(t, s, 0, []Completion{c}); got != "[[0] [1] [1]]" {
 		t.Errorf("got %s", got)
 	}
 	for i, want := range []string{
