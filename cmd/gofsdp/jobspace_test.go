@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -333,6 +334,15 @@ func (u *jobUser) followAdvice(message string) (followed bool) {
 	}
 	if strings.Contains(message, "put the results on") && strings.Contains(message, "--volume-claim") {
 		u.runFlags = append(u.runFlags, "--volume-claim", "results")
+		return true
+	}
+	if strings.Contains(message, "with the offloaded state") && strings.Contains(message, "use more nodes") {
+		for _, flag := range []string{"--ranks", "--nodes"} {
+			value := &u.runFlags[slices.Index(u.runFlags, flag)+1]
+			n, err := strconv.Atoi(*value)
+			mustSucceed(u.t, err)
+			*value = strconv.Itoa(2 * n)
+		}
 		return true
 	}
 	return false
