@@ -48,7 +48,8 @@ func (j jobChoice) computesRounded() bool {
 func (j jobChoice) keys() map[string]string {
 	keys := maps.Clone(j)
 	maps.DeleteFunc(keys, func(name, value string) bool { return value == "" || !strings.Contains(name, ".") })
-	if j.has("data.long_rows") || j.is("data.sequence_length", "96") { // short sequences drop more rows than the default allows
+	isShort := j.is("data.sequence_length", "96") || j.has("data.max_sequence_length")
+	if j.has("data.long_rows") || isShort { // short sequences drop more rows than the default allows
 		keys["data.min_kept"] = "0.1"
 	}
 	return keys

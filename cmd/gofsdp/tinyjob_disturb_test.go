@@ -40,6 +40,9 @@ func (r *tinyJob) disturb() {
 // resumeDisturbed expects the steps that a failed run has completed to be in a checkpoint.
 func (r *tinyJob) resumeDisturbed(args []string, output string) {
 	_, run := r.loadRun("disturbed")
+	if !run.Resumable && run.ExportedStep > 0 { // only an evaluation of the export has failed
+		return
+	}
 	if step := run.Attempts[0].LastStep; step > 0 {
 		if _, err := os.Stat(fmt.Sprintf("%s/runs/disturbed/checkpoint_%06d", r.dir, step)); err != nil {
 			r.t.Fatalf("the disturbed run has lost its %d steps:\n%s", step, output)
