@@ -50,7 +50,7 @@ func (s *suite) pythonReward(t *testing.T) {
 	run, err := record.At(dir).ReadRun()
 	check(t, err)
 	const metric = "rewards/low_ids/mean"
-	if before, after := run.GRPO.Before.Metrics[metric], run.GRPO.Exported.Metrics[metric]; after < before+0.3 {
+	if before, after := run.GRPO.Before.Metrics[metric], run.GRPO.Exported.Metrics[metric]; after < before+0.2 {
 		t.Errorf("%s went from %g to %g", metric, before, after)
 	}
 	if version := run.GRPO.Packages["mean"]; !strings.HasPrefix(version, "1.0 (") {

@@ -55,8 +55,8 @@ func stepValues(t *testing.T, dir, column string) (list []float64) {
 func (s *suite) smolLM2WithSlowNode(t *testing.T) {
 	testtier.Full(t) // e2e/kube also fine-tunes a Hub model, and loads the export in transformers
 	run := s.submit(t, "smollm.yaml")
-	run.expect(t, 0, `step 4/4`)
-	run.await(t, `\(avx`)
+	run.expect(t, 0, `verdict: better`)
+	run.await(t, `(?s)\(avx.*step 4/4`)
 	if n := s.weightDownloads.Load(); n != 2 {
 		t.Errorf("the weights were downloaded %d times, want once per worker", n)
 	}
