@@ -172,14 +172,14 @@ test-agents: need-go need-cc .venv/agents/ready .venv/verifiers/ready ## Train a
 
 .PHONY: test-scripts
 test-scripts: need-go need-cc $(patsubst %,.venv/%/ready,model trl pixels $(if $(FULL),trl-0.22 trl-0.12 unsloth)) ## Compare init's imports of Python scripts with their trainers (network once, Python, 6 GB)
-	GOFSDP_TRAINERS=$(CURDIR)/.venv $(GO_TEST) -count=1 -timeout=30m -run '^TestScript' ./internal/initconfig/recipe $(ARGS)
+	GOFSDP_TRAINERS=$(CURDIR)/.venv $(GO_TEST) -count=1 -run '^TestScript' ./internal/initconfig/recipe $(ARGS)
 
 GOFSDP_GITHUB ?= https://raw.githubusercontent.com/{owner}/{name}
 
 .PHONY: test-recipes
 test-recipes: need-go need-cc $(patsubst %,.venv/%/ready,llamafactory swift verl mlx model trl pixels) ## Compare init's imports with the real trainers (network once, Python, 6 GB)
 	FULL=1 GOFSDP_TRAINERS=$(CURDIR)/.venv GOFSDP_GITHUB='$(GOFSDP_GITHUB)' \
-		$(GO_TEST) -count=1 -timeout=30m -run 'RealTrainers|PublicRecipes' ./internal/initconfig/recipe $(ARGS)
+		$(GO_TEST) -count=1 -run 'RealTrainers|PublicRecipes' ./internal/initconfig/recipe $(ARGS)
 
 .PHONY: test-unpinned
 test-unpinned: need-go need-cc ## Test HEAD on the newest TRL, transformers, PEFT, datasets, huggingface_hub and Ray (needs as e2e-kube; network each time)
