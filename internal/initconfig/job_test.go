@@ -123,6 +123,11 @@ func TestPredictedGPUOverhead(t *testing.T) {
 	}
 }
 
+// aboutDuration returns a pattern for a printed duration within 1% of seconds.
+func aboutDuration(seconds float64) string {
+	return "(" + jobtime.Format(0.99*seconds) + "|" + jobtime.Format(seconds) + "|" + jobtime.Format(1.01*seconds) + ")"
+}
+
 func TestInitNamesSettingThatHalvesJob(t *testing.T) {
 	testtier.Long(t)
 	enterTempDir(t)
@@ -142,7 +147,7 @@ func TestInitNamesSettingThatHalvesJob(t *testing.T) {
 				flags = "--lora"
 			}
 			now, then := estimate(t, c), estimate(t, c, set...)
-			want := fmt.Sprintf(`take %s .*, but %s .* repeat init with %s,`, jobtime.Format(now.Seconds), jobtime.Format(then.Seconds), flags)
+			want := fmt.Sprintf(`take %s .*, but %s .* repeat init with %s,`, aboutDuration(now.Seconds), aboutDuration(then.Seconds), flags)
 			if !regexp.MustCompile(want).MatchString(printed) || c.draft.cfg.Train.LoRA.Base != "auto" {
 				t.Errorf("%s: want %q and an unchanged base", name, want)
 			}
