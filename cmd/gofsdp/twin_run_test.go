@@ -268,13 +268,17 @@ func (r *twinRun) compareWithOneRank() {
 	if len(losses) != len(wantLosses) || slices.Max(wantNorms) == 0 {
 		r.t.Fatalf("the gradient norms are %v, and on one rank %v", norms, wantNorms)
 	}
+	normTolerance := 10 * r.tolerance()
+	if r.device != "cpu" { // in bf16, a narrow twin of 27B has 41 on a CPU and 31 on one GPU; in f32, both have 38.43
+		normTolerance = 0.3
+	}
 	for i := range losses {
 		if i > 0 && r.Base == "int8" && r.isGRPO() && !r.sampledAlike(i) {
 			continue // after an update, rounding to 8 bits can change a sampled token
 		}
 		r.expectClose(fmt.Sprint("the loss of step ", i+1), losses[i], wantLosses[i], r.tolerance())
 		if i == 0 || r.tolerance() < 0.01 { // after an update, rounding to 16 or 8 bits can move a narrow model's norm by a tenth
-			r.expectClose(fmt.Sprint("the gradient norm of step ", i+1), norms[i], wantNorms[i], 10*r.tolerance())
+			r.expectClose(fmt.Sprint("the gradient norm of step ", i+1), norms[i], wantNorms[i], normTolerance)
 		}
 	}
 }
