@@ -269,7 +269,8 @@ func (r *twinRun) compareWithOneRank() {
 		r.t.Fatalf("the gradient norms are %v, and on one rank %v", norms, wantNorms)
 	}
 	normTolerance := 10 * r.tolerance()
-	if r.device != "cpu" { // in bf16, a narrow twin of 27B has 41 on a CPU and 31 on one GPU; in f32, both have 38.43
+	// In bf16, this twin has 41 on a CPU and 31 on one GPU. In f32, both have 38.43.
+	if r.device != "cpu" && r.name() == "images-lora-pipeline-27B-8" {
 		normTolerance = 0.3
 	}
 	for i := range losses {

@@ -3,6 +3,7 @@ package kube
 import (
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/gofsdp/gofsdp/internal/data/generalprompts"
@@ -24,7 +25,7 @@ func (s *suite) twinOf27B(t *testing.T, cluster string) {
   train: {steps: 20, batch: 1, lr: 0.01, baseline: none}, scaling: {threads: 1}}' >base.yaml
 		gofsdp train base.yaml; mv runs/*/model base; rm -r runs random
 		sed '1~2s/No/Yes/' base.jsonl >chats.jsonl`)
-	log := s.start(t, home+`gofsdp init twin.yaml --model ./base --data chats.jsonl --lora --set train.steps=3 --set train.lr=1e-5 --set train.lora.merge=false
+	log := s.start(t, home+`gofsdp init twin.yaml --model ./base --data chats.jsonl --lora --set train.steps=3 --set train.lr=5e-4 --set train.lora.merge=false
 		gofsdp deploy run twin.yaml --ranks 8 --nodes 2 --strategy pipeline --set train.micro_batch=1 \
 			--set train.recompute=selective --set train.head_rows=800 \
 			--set scaling.device=cpu --set scaling.threads=1 --ray-cluster `+cluster).wait(t, 0)
@@ -33,7 +34,7 @@ func (s *suite) twinOf27B(t *testing.T, cluster string) {
 
 	drift := regexp.MustCompile(`drift: \S+ nats per token`)
 	local := drift.FindString(s.run(t, home+"gofsdp eval runs/*/adapter --drift"))
-	if remote := drift.FindString(log); remote == "" || remote != local {
+	if remote := drift.FindString(log); remote == "" || strings.Contains(remote, "0.00 ") || remote != local {
 		t.Errorf("the cluster measured %q, and the fetched adapter has %q", remote, local)
 	}
 }
