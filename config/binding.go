@@ -217,7 +217,9 @@ func (f *field) set(v reflect.Value, from Source) {
 
 func (f *field) expand(value string) string {
 	if f.isInput {
-		return text.ExpandHome(value)
+		return text.WithS3Scheme(text.ExpandHome(value))
+	} else if f.key == "run.storage_path" {
+		return text.WithS3Scheme(value)
 	}
 	return value
 }

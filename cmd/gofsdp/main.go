@@ -19,6 +19,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/cgroup"
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
+	"github.com/gofsdp/gofsdp/internal/base/text"
 )
 
 // commands is the command line. Its flags are frozen by a test. The help lists the
@@ -110,6 +111,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintf(stderr, "gofsdp: %s\n", usageError(err))
 		return exit.Usage
 	}
+	normalizeS3URLs(command)
 	if err = command.Run(a); err == nil {
 		err = a.unsaid
 	}
@@ -117,6 +119,27 @@ func run(args []string, stdout, stderr io.Writer) int {
 		a.complain(err)
 	}
 	return code
+}
+
+// normalizeS3URLs applies text.WithS3Scheme to the flags and arguments, except free text and another trainer's command.
+func normalizeS3URLs(command *kong.Context) {
+	for _, p := range command.Path {
+		value := p.Positional
+		if p.Flag != nil && p.Flag.PlaceHolder != "TEXT" && p.Flag.PlaceHolder != "REGEXP" {
+			value = p.Flag.Value
+		}
+		if value == nil || value.Name == "command" {
+			continue
+		}
+		switch target := value.Target.Addr().Interface().(type) {
+		case *string:
+			*target = text.WithS3Scheme(*target)
+		case *[]string:
+			for i, item := range *target {
+				(*target)[i] = text.WithS3Scheme(item)
+			}
+		}
+	}
 }
 
 // newParser returns the parser of the command line.
