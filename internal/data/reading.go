@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
@@ -45,6 +46,10 @@ func (s Settings) ReadingOf(ctx context.Context, paths []string, format string, 
 			files.Format = format
 		}
 		r, fits := files.adapt(ctx, forLoss)
+		if !named {
+			r.Settings.Images.Column = singularOrPlural(own.Images.Column, r.Columns)
+			r.Settings.Videos.Column = singularOrPlural(own.Videos.Column, r.Columns)
+		}
 		sameColumns := fits && len(s.Sources) > 1 && slices.Equal(r.Columns, own.firstRow(ctx, true).columns)
 		isText := own.Template.Text != "" || own.Rows == "text"
 		findsAnswers := fits && len(s.Sources) > 1 && files.firstRow(ctx, true).found
@@ -57,6 +62,18 @@ func (s Settings) ReadingOf(ctx context.Context, paths []string, format string, 
 		}
 	}
 	return best
+}
+
+// singularOrPlural returns "image" for "images", or the reverse, if columns has only that form. Otherwise it returns name.
+func singularOrPlural(name string, columns []string) string {
+	other, isPlural := strings.CutSuffix(name, "s")
+	if !isPlural {
+		other += "s"
+	}
+	if name != "" && !slices.Contains(columns, name) && slices.Contains(columns, other) {
+		return other
+	}
+	return name
 }
 
 // CheckWording fails if the files could be of two sources that word their prompts differently, since the score
