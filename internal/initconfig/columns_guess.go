@@ -98,6 +98,10 @@ func (c guesser) chooseExamples(ctx context.Context) error {
 			own.Prompt = append(settings, layout.Prompt)
 			return c.adopt(ctx, columns.Guess{Names: own})
 		}
+		if prompt := set.table.LonePairPrompt(own); prompt != "" && !c.finder.isFixed(set, "rows") {
+			own.Prompt = set.table.PromptOf(prompt)
+			return c.adopt(ctx, columns.Guess{Names: own})
+		}
 		return c.reportLayout(ctx, own, set.table.Audit(own, layout.Marks...))
 	}
 	g := c.guess(set.names)

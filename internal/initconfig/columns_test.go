@@ -128,6 +128,28 @@ func TestColumns(t *testing.T) {
 	}
 }
 
+func TestPairsWithPromptInTheirOnlyOtherColumn(t *testing.T) {
+	enterTempDir(t)
+	writeModel(t, "model", chatML)
+	const answers, transcript = `"chosen": "Yes.", "rejected": "No."`, `\n\nHuman: Is it far away?\n\nAssistant: `
+	for row, isPrompt := range map[string]bool{
+		`"context": "Is town %d far away?", ` + answers:                                                         true,
+		`"query": "Is town %d far away?", ` + answers:                                                           true,
+		`"context": [{"role": "user", "content": "Is town %d far away?"}], ` + answers:                          true,
+		`"context": "Is town %[1]d far away?", "topic": "The way to town number %[1]d", ` + answers:             false,
+		`"reason": "Is town %d far away?", ` + answers:                                                          false,
+		`"context": "Is town %d far away?", "chosen": "` + transcript + `A", "rejected": "` + transcript + `B"`: false,
+	} {
+		writeFile(t, "rows.jsonl", repeatRow("{"+row+"}", 12))
+		_, first, err := initAndRead(t, Options{Data: []string{"rows.jsonl"}})
+		if got := err == nil && strings.Contains(first[0].Prompt, "user\nIs town 0 far away?<|im_end|>"); got != isPrompt {
+			t.Errorf("%s: got %+v, %v", row, first, err)
+		} else if isPrompt && first[0].Answer != "Yes." {
+			t.Errorf("%s: the answer is %q", row, first[0].Answer)
+		}
+	}
+}
+
 func TestListOfOneExampleNeedsNoFlags(t *testing.T) {
 	enterTempDir(t)
 	writeModel(t, "model", `{% for m in messages %}{{ m.content }}<|im_end|>{% endfor %}`)

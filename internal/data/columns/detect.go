@@ -45,6 +45,27 @@ func (t *Table) PromptOf(column string) []string {
 	return slices.Concat(prompt, t.spelled(alpacaInputs[2:]), []string{column}, inputs[:min(len(inputs), 1)])
 }
 
+// LonePairPrompt returns the column with the prompt of pairs in which n finds none, or "". It must be their only other text.
+// Answers that are whole chats, or that start alike, have their own prompt.
+func (t *Table) LonePairPrompt(n Names) string {
+	const maxCommonStart = 20 // bytes; "\n\nHuman: Hi\n\nAssistant:" has more
+	unread := t.Audit(n).Unread
+	if n.Prompt != nil || n.Rejected == "" || len(unread) != 1 || !slices.Contains([]string{"context", "query", "problem"}, unread[0]) {
+		return ""
+	}
+	alike := 0
+	for _, row := range t.sample {
+		chosen, rejected := Get(row, n.Answer()), Get(row, n.Rejected)
+		if chosen.Type == gjson.String && len(chosen.Str) > maxCommonStart && strings.HasPrefix(rejected.Str, chosen.Str[:maxCommonStart]) {
+			alike++
+		}
+	}
+	if 2*alike >= len(t.sample) || t.HoldsWholeChats(n.Answer()) {
+		return ""
+	}
+	return unread[0]
+}
+
 // SettingsBeside returns the columns with a system prompt or tools, which the layouts do not read beside a prompt that is
 // text. A column "prompt" may be rendered already, so only a system prompt or tools that it lacks count.
 func (t *Table) SettingsBeside(prompt string) []string {
