@@ -127,7 +127,9 @@ func (a *boxAudit) add(t *ImageTable, unit string, cells chat.Columns, d *docume
 	if slices.ContainsFunc(d.images, isVideo) { // a bare pair is a time span
 		found = slices.DeleteFunc(found, func(s boxes.Shape) bool { return s.IsPoint() && s.Notation < boxes.Named })
 	}
-	if len(found) > 0 {
+	if unit == "" && isPlaceOnEarth(d, found) {
+		a.rows++ // so that a few places with fewer decimals are a minority
+	} else if len(found) > 0 {
 		a.addShapes(t, unit, d, found)
 		a.checkStatedSize(t, unit, cells, d, found)
 	}
@@ -227,6 +229,14 @@ func areCounts(d *document, shapes []boxes.Shape) bool {
 	size := largestExtent(boxes.Pixels, d)
 	corner := boxes.Extent{cornerShare * size[0], cornerShare * size[1]}
 	return corner.Outside(shapes) == 0 && !slices.ContainsFunc(shapes, func(s boxes.Shape) bool { return s.Notation >= boxes.Named })
+}
+
+// isPlaceOnEarth reports whether a row's only point is a latitude and a longitude. Its image must be so large
+// that most rows of a dataset in pixels would have points beyond that range.
+func isPlaceOnEarth(d *document, shapes []boxes.Shape) bool {
+	const minArea = 2 * 180 * 180
+	size := largestExtent(boxes.Pixels, d)
+	return len(shapes) == 1 && shapes[0].MayBeDegrees() && size[0]*size[1] >= minArea && !arePercent(d, shapes)
 }
 
 // checkPixels counts the evidence that coordinates which a model takes as thousandths are pixels.

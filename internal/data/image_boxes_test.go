@@ -105,6 +105,35 @@ func TestCoordinatesInAnotherUnitAreRejected(t *testing.T) {
 	}
 }
 
+func TestLatitudeAndLongitudeAreNoPixels(t *testing.T) {
+	o := videoOptions(t, "qwen3_vl")
+	for _, c := range []struct {
+		side         int
+		answer, want string
+	}{
+		{300, `{"coordinates": [48.8584, 2.2945]}`, ""},
+		{300, `{"coordinates": [48, 2]}`, "fit the image's pixels"},
+		{300, `{"coordinates": [48.5, 2.25]}`, "fit the image's pixels"},
+		{300, `{"coordinates": [248.8584, 2.2945]}`, "fit the image's pixels"},
+		{300, `{"coordinates": [0.8584, 0.2945]}`, "between 0 and 1"},
+		{300, `{"point_2d": [48.8584, 2.2945]}`, "between 0 and 100"},
+		{96, `{"coordinates": [48.8584, 2.2945]}`, "fit the image's pixels"},
+	} {
+		var rows strings.Builder
+		for i := range 10 {
+			rows.WriteString(imageRow(`["x.png"]`, fmt.Sprint("<image>q", i), c.answer))
+		}
+		s := imageSettings(t, o, "a.jsonl", rows.String())
+		writeBeside(t, s, "x.png", string(hubmodel.PNG(c.side, c.side, 0)))
+		s.Images.MaxTokens, s.MinKept = 4, 0.95
+		if _, err := Open(t.Context(), s, o); c.want == "" {
+			must(t, err)
+		} else {
+			wantError(t, err, c.want)
+		}
+	}
+}
+
 func TestAdapterHasPixelBoxesOfItsProcessor(t *testing.T) {
 	for family, want := range map[string]bool{"qwen2_5_vl": true, "qwen2_vl": false} {
 		dir := t.TempDir()

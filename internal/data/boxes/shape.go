@@ -1,6 +1,7 @@
 package boxes
 
 import (
+	"math"
 	"slices"
 	"strings"
 	"unicode"
@@ -66,6 +67,16 @@ func (s Shape) Equal(other Shape) bool {
 
 // IsPoint reports whether s has two coordinates.
 func (s Shape) IsPoint() bool { return len(s.numbers) == 2 }
+
+// MayBeDegrees reports whether s reads like a latitude and a longitude, in either order: in range, and with three or more decimals.
+func (s Shape) MayBeDegrees() bool {
+	if !s.IsPoint() || s.Notation == Qwen {
+		return false
+	}
+	a, b := math.Abs(s.numbers[0].value), math.Abs(s.numbers[1].value)
+	isFine := func(x float64) bool { return math.Round(100*x)/100 != x }
+	return min(a, b) <= 90 && max(a, b) <= 180 && max(a, b) > 1 && (isFine(a) || isFine(b))
+}
 
 // Box returns s as a box, which is malformed if Qwen's notation has a wrong number of coordinates.
 func (s Shape) Box() (_ Box, isBox bool) {
