@@ -11,7 +11,7 @@ import (
 )
 
 // listingFile keeps the listing of a run's remote inputs for the launchers that resume it.
-const listingFile = "logs/inputs.json.gz"
+const listingFile = fetch.ListingFile
 
 // listingOrigin says who has made the listing that the launcher holds.
 type listingOrigin int

@@ -76,6 +76,10 @@ func (p *resumePoint) dataSettings(cfg *config.Config) data.Settings {
 	if p.keepsWholeChats(cfg) {
 		s.ChatRendering = wholeChats
 	}
+	// New files beside those of a finished run are meant to be trained on, so checkResumedData must report them.
+	if p.Step > 0 && p.Data != nil && !p.Final && !changeAllowed(cfg, pathKey(cfg)) && !changeAllowed(cfg, "data.include") {
+		s.OwnFiles = p.Data.Files
+	}
 	return p.limitReplay(s)
 }
 

@@ -145,6 +145,32 @@ func TestResumeReadsTheRunsOwnFiles(t *testing.T) {
 	reject()
 }
 
+func TestResumeIgnoresNewLocalFiles(t *testing.T) {
+	testtier.Long(t)
+	d := newDisturbedRun(t, "run.failure.max_failures=0")
+	d.cfg.Data.Path = []string{d.corpus}
+	resume := func() *record.Data {
+		t.Helper()
+		r, err := d.train(t, func(int) {})
+		wantError(t, err, exit.Interrupted, "canceled$")
+		return &r.Record.Data
+	}
+	first := resume()
+	must(t, os.Rename(filepath.Join(d.corpus, "3.go"), filepath.Join(d.corpus, "3moved.go")))
+	resume()
+	writeFile(t, filepath.Join(d.corpus, "0new.go"), "more text")
+	if resume().Fingerprint != first.Fingerprint || !strings.Contains(d.out.String(), "ignores 1 new file") {
+		t.Errorf("the resumed run has other data:\n%s", &d.out)
+	}
+	writeFile(t, filepath.Join(d.corpus, "1.go"), "other text")
+	_, err := d.train(t, func(int) {})
+	wantError(t, err, exit.Usage, "^data.path: the dataset.* has changed")
+	d.cfg.Run.Checkpoint.AllowChanges = "data.path"
+	if got, was := resume().Files[d.corpus], first.Files[d.corpus]; len(got) != len(was)+1 {
+		t.Errorf("allow_changes gives the files %q", got)
+	}
+}
+
 func TestRestartOutlastsOutageButNotDenial(t *testing.T) {
 	testtier.Long(t)
 	for status, want := range map[int32][]string{

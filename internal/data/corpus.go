@@ -36,6 +36,9 @@ type corpus struct {
 	split   *split
 	scanned scanResult // of the last scan
 
+	ownFiles map[string][]string // see keepOwnFiles; the sources share it
+	ownKey   string              // starts the key of a source
+
 	cacheDir     string      // for scan files; "" keeps none
 	scanFile     string      // the name of the one that has scanned, or ""
 	heldOutRows  *scanWriter // during a scan that is being stored
@@ -56,7 +59,7 @@ type corpus struct {
 
 // emptyCorpus returns a corpus without files. log may be nil.
 func emptyCorpus(x *decoder, log func(string, ...any)) *corpus {
-	c := &corpus{decoder: x, log: orDiscard(log), logged: map[string]bool{}}
+	c := &corpus{decoder: x, log: orDiscard(log), logged: map[string]bool{}, ownFiles: map[string][]string{}}
 	c.split = &split{corpus: c}
 	if len(x.settings.Validation) == 0 {
 		c.split.threshold = x.settings.Holdout
@@ -118,6 +121,7 @@ func (c *corpus) listTraining(ctx context.Context, validation []file) ([]file, e
 	if err != nil {
 		return nil, err
 	}
+	files = c.keepOwnFiles(files)
 	for _, f := range files {
 		c.ignored = append(c.ignored, f.ignored...)
 		c.strays = append(c.strays, f.strays...)

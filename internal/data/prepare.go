@@ -59,6 +59,8 @@ type findings struct {
 	Sources      []pack.SourceStats
 	ScanFile     string // its name in the cache, or ""
 
+	OwnFiles map[string][]string `json:",omitempty"`
+
 	Rejected      string // see notes
 	SkippedImages bool
 
@@ -269,6 +271,9 @@ func (c cache) openFiles(ctx context.Context, s Settings, o Options) (*Data, err
 		c.log("data: %s", note)
 	}
 	d.Tokenizer, d.trained, d.findings.ChatTemplate, d.Images = t, trained, chatTemplate, docs.images
+	if len(docs.ownFiles) > 0 {
+		d.findings.OwnFiles = docs.ownFiles
+	}
 	d.keepUsedImages()
 	return d, nil
 }

@@ -116,6 +116,8 @@ type Settings struct {
 	ReplayKeys []string `yaml:"-" json:"-"`
 	// Seen, if not nil, applies to a QuestionReader and to PrepareHeldOut.
 	Seen *SeenFilter `yaml:"-" json:"-"`
+	// OwnFiles is no key. It is the Data.OwnFiles of a run that reads its data again, and so ignores newer files.
+	OwnFiles map[string][]string `yaml:"-" json:"-"`
 }
 
 // ForPrompts returns a copy of s that reads the rows as prompts, into Data.Prompts. Each must leave

@@ -80,7 +80,7 @@ func (s *sourceReader) list(ctx context.Context, settings Settings, c *corpus, v
 		return nil, err
 	}
 	s.decoder.ChatTemplate, s.decoder.sample.limit = c.ChatTemplate, s.config.Limit
-	alone := corpus{decoder: s.decoder, log: s.key.logger(c.log), task: c.task}
+	alone := corpus{decoder: s.decoder, log: s.key.logger(c.log), task: c.task, ownFiles: c.ownFiles, ownKey: fmt.Sprint(s.key, ": ")}
 	files, err = alone.listTraining(ctx, validation)
 	c.ignored = append(c.ignored, alone.ignored...)
 	for i := range files {

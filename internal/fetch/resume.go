@@ -1,9 +1,13 @@
 package fetch
 
 import (
+	"bytes"
+	"compress/gzip"
 	"context"
+	"encoding/json"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/base/configkey"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
@@ -57,6 +61,29 @@ func (l *Listing) selection(ctx context.Context, list pathList, uri string) map[
 		selected[o.URI] = o
 	}
 	return selected
+}
+
+// ListingFile keeps a run's Listing in its directory, as gzipped JSON.
+const ListingFile = "logs/inputs.json.gz"
+
+// WithoutNewObjects returns a context in which the datasets of s and task lack the objects that they have gained since
+// the run in dir listed them. After any error it returns ctx, so the caller must compare the contents with the run's.
+func WithoutNewObjects(ctx context.Context, dir string, s data.Settings, task []string) context.Context {
+	var earlier Listing
+	saved, _ := store.ReadFile(ctx, store.Join(dir, ListingFile)) // a run without remote inputs has none
+	if r, err := gzip.NewReader(bytes.NewReader(saved)); err != nil || json.NewDecoder(r).Decode(&earlier) != nil {
+		return ctx
+	}
+	now, err := ListS3(ctx, append(configkey.Inputs(&s, configkey.Datasets), configkey.Input{Kind: configkey.Task, List: &task}))
+	if err != nil {
+		return ctx
+	}
+	for _, c := range now.ChangesSince(ctx, &earlier, s, task) {
+		if len(c.Deleted) == 0 { // otherwise they may have moved
+			now.IgnoreAdded(c)
+		}
+	}
+	return WithListing(ctx, now)
 }
 
 // IgnoreAdded makes the path of c select none of the added objects.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/gofsdp/gofsdp/internal/base/exit"
 	"github.com/gofsdp/gofsdp/internal/data"
@@ -98,6 +99,8 @@ func (j Job) heldOutWork(ctx context.Context, in trained.Input) (train.Work, err
 	w.Data.Tokenizer, w.Data.ChatTemplate = data.TokenizerModel, ""
 	w.Data.Replay, w.Data.ReplayPrompts = 0, nil
 	w.Data.CacheDir = j.Rows.CacheDir
+	w.Data.OwnFiles = in.Trained.Data.Files
+	ctx = fetch.WithoutNewObjects(ctx, strings.TrimSuffix(in.Trained.ConfigFile, "config.yaml"), w.Data, w.Train.Task.Path)
 	if err := fetch.Data(ctx, &w.Data, &w.Train.Task.Path, j.Log); err != nil {
 		return w, exit.User(unreadableRunData(in, err))
 	}

@@ -146,6 +146,9 @@ type Data struct {
 	// HistoryDigest tells the run's history.bin from that of another run.
 	HistoryDigest string `json:"history_digest,omitempty"`
 
+	// Files are those that were found in local directories and globs, by the source and paths of their training dataset.
+	Files map[string][]string `json:"files,omitempty"`
+
 	History *History     `json:"history,omitempty"` // nil without an earlier stage
 	Sources []DataSource `json:"sources,omitempty"` // of data.sources
 }

@@ -296,7 +296,7 @@ func (r *Run) Describe(rec *record.Run) {
 	r.Model.describe(&rec.Model, &r.Plan.Options, r.Work.Train.selection())
 	replayExamples, replayTokens := d.Train.Replayed()
 	rec.Data = record.Data{
-		Fingerprint: record.Known(d.Fingerprint), HeldOutDigest: d.HeldOutDigest(),
+		Fingerprint: record.Known(d.Fingerprint), HeldOutDigest: d.HeldOutDigest(), Files: d.OwnFiles(),
 		Documents: record.Known(int64(d.Train.Documents() - replayExamples)), Tokens: record.Known(d.Train.Tokens() - replayTokens),
 		ReplayExamples: replayExamples, ReplayTokens: replayTokens, ReplayPrompts: len(d.ReplayPrompts()),
 		HeldOutDocuments: record.Known(int64(d.HeldOut.Documents())), HeldOutTokens: record.Known(d.HeldOut.Tokens()),
