@@ -310,6 +310,7 @@ func TestBadImageRows(t *testing.T) {
 		{tagged(outside), "leads outside"},
 		{tagged("link.png"), "leads outside"},
 		{tagged("https://example.invalid/a.png"), "URLs are not fetched"},
+		{tagged("s3://b/c/a.png"), "data.images.strip_prefix to s3://b,"},
 		{tagged("data:image/png;base64,AAAA"), "image 1: the image is not a PNG"},
 		{imageRow(`["A.png"]`, "<image><image>", "a"), `refer to 2 images, but column "images" has 1`},
 		{imageRow(`["A.png", "B.png"]`, "<image>", "a"), `refer to 1 image, but column "images" has 2`},

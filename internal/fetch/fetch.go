@@ -209,7 +209,8 @@ func (includes dataSelector) objects(ctx context.Context, uri string) ([]store.O
 	})
 	objects = filterTableFiles(uri, listingOf(ctx).withoutIgnored(uri, objects))
 	if len(objects) == 0 {
-		return nil, fmt.Errorf("%s matches no data file; name other files or extend data.include, to '*' for files without an extension", uri)
+		return nil, fmt.Errorf("%s matches no data file; name other files or extend data.include, to '*' for files without an extension "+
+			"(download a folder per class of images first)", uri)
 	}
 	return objects, nil
 }

@@ -61,7 +61,11 @@ func Join(root, name string) string {
 // a run read other files. A link there may also lead into one of linkTargets, or from a snapshot of the
 // Hugging Face cache to that cache's blobs.
 func Resolve(root, name string, linkTargets ...string) (string, error) {
-	if strings.Contains(strings.TrimPrefix(name, "file://"), "://") {
+	if rest, ok := strings.CutPrefix(name, "s3://"); ok {
+		bucket, _, _ := strings.Cut(rest, "/")
+		return "", fmt.Errorf("URLs are not fetched; set both data.images.root and data.images.strip_prefix to s3://%.63s, "+
+			"or to a longer prefix that all images share", bucket)
+	} else if strings.Contains(strings.TrimPrefix(name, "file://"), "://") {
 		return "", errors.New("URLs are not fetched; download the image, and give its path")
 	}
 	root, err := filepath.Abs(root)
