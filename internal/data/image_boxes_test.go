@@ -126,7 +126,8 @@ func TestLatitudeAndLongitudeAreNoPixels(t *testing.T) {
 		s := imageSettings(t, o, "a.jsonl", rows.String())
 		writeBeside(t, s, "x.png", string(hubmodel.PNG(c.side, c.side, 0)))
 		s.Images.MaxTokens, s.MinKept = 4, 0.95
-		if _, err := Open(t.Context(), s, o); c.want == "" {
+		_, err := Open(t.Context(), s, o)
+		if c.want == "" {
 			must(t, err)
 		} else {
 			wantError(t, err, c.want)

@@ -73,6 +73,9 @@ func (s Settings) VisitFileNames(ctx context.Context, visit func(string)) bool {
 			value := gjson.Parse(row.JSON())
 			for _, name := range append(columns.Texts(value), imageref.InText(value)...) {
 				visit(name)
+				if prefix := s.Images.StripPrefix; prefix != "" {
+					visit(imageref.Root{StripPrefix: prefix}.Strip(imageref.Source{Name: name}).Name)
+				}
 			}
 		}
 	}
