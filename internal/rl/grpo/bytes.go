@@ -7,21 +7,30 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/rows"
+	"github.com/gofsdp/gofsdp/internal/rl/reward"
 )
 
 // CheckBytes rejects prompts if the Python code reads a column that has only a placeholder for their bytes.
+// A fixed argument of the same name replaces the column, and so exempts it.
 func (s Settings) CheckBytes(prompts []*data.Prompt) error {
 	names := s.CodeColumns()
+	replaced, _ := reward.ArgumentNames(s.RewardArguments) // Check reports the error
 	for _, p := range prompts {
 		if len(names) == 0 || !strings.Contains(p.Row, rows.Binary) {
 			continue
 		}
-		if name := findBytes("", gjson.Parse(p.Row), names); name != "" {
-			return fmt.Errorf("%s: the Python code reads %.40q, whose bytes it cannot get; store them as base64 text, or in files whose paths the column has",
-				p.Where, name)
+		for column, v := range gjson.Parse(p.Row).ForEach {
+			name := findBytes(column.Str, v, names)
+			if name == "" || chat.IsMedia(column.Str) || slices.Contains(replaced, column.Str) {
+				continue
+			}
+			return fmt.Errorf("%s: the Python code seems to read %.40q, whose bytes it cannot get%s", p.Where, name, text.Remedies(
+				"store them as base64 text, or in files whose paths the column has",
+				fmt.Sprintf("set %s to {%.40q: null}, if no code reads that column", reward.ArgumentsKey, column.Str)))
 		}
 	}
 	return nil
