@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -41,6 +42,41 @@ func TestGainOfARewardThatCountsItsCallsIsNoLearning(t *testing.T) {
 	replies.Digest, replies.SampleRewards = "", nil // as if all had changed
 	if f := verdict.JudgeReward(run, ""); f.Kind == verdict.Better || !strings.Contains(f.Evidence, "Replies that did not change gained") {
 		t.Errorf("got %+v", f)
+	}
+}
+
+func TestRewardThatCountsItsCallsIsRescoredBesideAnEnvironment(t *testing.T) {
+	testtier.Long(t)
+	dir := t.TempDir()
+	environment := writeEnvironment(t, dir, "from random import random\n")
+	writeFile(t, filepath.Join(dir, "r.py"), `import itertools
+calls = itertools.count()
+def schedule(completions, **_): return [float(next(calls) > 1)] * len(completions)
+def state(environments, **_): return [e.get_reward() for e in environments]
+`)
+	rewards := fmt.Sprintf("train.grpo.rewards=[%s/r.py:schedule, %[1]s/r.py:state]", dir)
+	r := mustTrain(t, grpoConfigs(t, environment, rewards, "train.grpo.reward_weights=[2, 1]", "train.steps=2", "train.eval_first=true")())
+	if got := r.Record.GRPO.RescoredChange; got != 2 {
+		t.Errorf("the first replies gained %v, want 2", got)
+	}
+}
+
+func TestInfinitiesChangeTheRewardsFingerprint(t *testing.T) {
+	testtier.Long(t)
+	dir := t.TempDir()
+	path := filepath.Join(dir, "rows.jsonl")
+	configure := grpoConfigs(t, "data.path="+path, "train.steps=1", writeReward(t, dir, "pass"))
+	var fingerprints []string
+	for _, line := range []string{"null", "Infinity"} { // earlier releases read both as None
+		rows := ""
+		for i := range 12 {
+			rows += fmt.Sprintf(`{"prompt": "q%d", "line": %s}`+"\n", i, line)
+		}
+		writeFile(t, path, rows)
+		fingerprints = append(fingerprints, mustTrain(t, configure()).Record.GRPO.Fingerprint)
+	}
+	if fingerprints[0] == fingerprints[1] {
+		t.Error("a resumed run would compare its rewards with those that got None")
 	}
 }
 

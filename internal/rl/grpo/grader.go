@@ -118,7 +118,8 @@ func (g *Grader) Open(ctx context.Context, rank int, run reward.Run, log func(st
 	if g.functions != nil {
 		return nil
 	}
-	if err := g.CheckBytes(slices.Concat(g.Prompts.Train, g.Prompts.HeldOut)); err != nil {
+	all := slices.Concat(g.Prompts.Train, g.Prompts.HeldOut)
+	if err := g.CheckBytes(all); err != nil {
 		return exit.User(err)
 	}
 	options := g.CodeOptions(rank, log)
@@ -137,6 +138,7 @@ func (g *Grader) Open(ctx context.Context, rank int, run reward.Run, log func(st
 		return err
 	}
 	run.Columns = g.Prompts.Columns()
+	run.HasInfinities = slices.ContainsFunc(all, func(p *data.Prompt) bool { return rows.WithInfinities(p.Row) != p.Row })
 	g.functions.Describe(run)
 	if err := g.try(ctx, rank); err != nil || rank > 0 || log == nil {
 		return err

@@ -104,7 +104,7 @@ func (s Scores) Append(more Scores) Scores {
 // whose get_reward fails.
 func (g *Grader) Score(ctx context.Context, e *fsdp.Engine, step, groups, groupSize int, episodes []episode.Episode) (Scores, error) {
 	s, err := g.scoreAt(ctx, e, step, groups, groupSize, OwnIndexes(e.Plan, groups, groupSize), episodes)
-	g.keepFirst(scoredBatch{step, groups, groupSize, episodes, s.Rewards})
+	g.keepFirst(scoredBatch{step, groups, groupSize, episodes, s})
 	return s, err
 }
 

@@ -75,6 +75,9 @@ func (s *Set) Conventions() map[string]string {
 				trainers[name] += withInput + "the think tag"
 			}
 		}
+		if s.specs[i].Kind == Python && s.run.HasInfinities {
+			trainers[name] += withInput + "infinities"
+		}
 	}
 	return trainers
 }

@@ -121,6 +121,13 @@ func (s *Set) failEpisode(episode int, cause error) error {
 	return nil
 }
 
+// EndEpisodes prepares Score for episodes whose instances have since begun others. From then on, get_reward and any function
+// that raises without the argument environments have only NaN.
+func (s *Set) EndEpisodes() {
+	s.run.EpisodesEnded = s.options.Environment != "" || s.options.Episode != ""
+	s.episodes.failures = nil
+}
+
 // Failure returns why an episode of the last Reset has failed, in its reset or in get_reward, or nil if it has not.
 // An episode whose reset has failed must not call tools.
 func (s *Set) Failure(episode int) error {

@@ -65,6 +65,8 @@ type Run struct {
 	Columns       []string `json:"columns"` // of all rows; a row that lacks one passes None
 
 	KeepsMessages bool `json:"keeps_messages"` // see KeptMessages
+	EpisodesEnded bool `json:"episodes_ended"` // see Set.EndEpisodes
+	HasInfinities bool `json:"-"`              // in the rows; earlier releases passed None
 }
 
 // Completion is a generated reply, with the row of its prompt.
@@ -262,12 +264,16 @@ func (s *Set) scoreAll(ctx context.Context, step int, batch []Completion) ([][]f
 
 // scoreInPython returns one function's scores, with nil for None. Its error names the rows.
 func (s *Set) scoreInPython(ctx context.Context, spec *Spec, batch batchRequest) ([]*float64, error) {
-	if spec.ofEnvironment {
+	if spec.ofEnvironment && s.run.EpisodesEnded {
+		return make([]*float64, len(batch.Batch)), nil
+	} else if spec.ofEnvironment {
 		return s.getRewards(ctx, batch)
 	}
-	r := scoreRequest{batchRequest: batch, Trial: s.trying}
+	r := scoreRequest{batchRequest: batch, Trial: s.trying, Quiet: s.run.EpisodesEnded}
 	result, err := s.call(ctx, *spec, r)
-	if err != nil {
+	if _, raised := errors.AsType[*pyworker.FunctionError](err); raised && s.run.EpisodesEnded {
+		return make([]*float64, len(batch.Batch)), nil
+	} else if err != nil {
 		return nil, fmt.Errorf("reward %s failed on %s: %w", r.Function, describeRows(s.isolate(ctx, *spec, r, err)), err)
 	}
 	spec.needsMessages = spec.needsMessages || result.Convention.Trainer != spec.convention.Trainer

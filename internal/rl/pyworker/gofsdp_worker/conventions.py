@@ -99,7 +99,7 @@ def trl_arguments(worker: Worker, request: BatchRequest) -> Arguments:
     )
     if worker.toolbox:
         worker.toolbox.restore_lists(arguments["completions"])
-    if worker.toolbox and worker.toolbox.environments:
+    if worker.toolbox and worker.toolbox.environments and not run["episodes_ended"]:
         arguments["environments"] = [worker.toolbox.environments.instance(c["episode"]) for c in batch]
     return arguments
 

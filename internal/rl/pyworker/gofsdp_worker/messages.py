@@ -12,6 +12,7 @@ class Run(TypedDict):
     steps_per_epoch: float
     columns: list[str] | None
     keeps_messages: bool
+    episodes_ended: bool
 
 
 class Completion(TypedDict):
