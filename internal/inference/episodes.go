@@ -101,7 +101,7 @@ func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, e
 			return err
 		}
 		if err = e.chooseStarts(); err == nil && e.result != nil {
-			err = e.newGrader(input)
+			err = e.newGrader(input, rows)
 		}
 		if err == nil {
 			e.rowImages = input.images
@@ -199,9 +199,9 @@ func (e *episodeRows) chooseStarts() error {
 	return nil
 }
 
-func (e *episodeRows) newGrader(input *passInput) error {
+func (e *episodeRows) newGrader(input *passInput, rows data.Settings) error {
 	prompts := e.prompts()
-	e.grader = (&grpo.Grader{Settings: e.GRPO, Prompts: &data.Prompts{Train: prompts}, Tokenizer: input.tok})
+	e.grader = &grpo.Grader{Settings: e.GRPO, Prompts: &data.Prompts{Train: prompts}, Tokenizer: input.tok, Data: rows}
 	if !e.grader.ComparesAnswers() {
 		return nil
 	} else if !slices.ContainsFunc(prompts, (*data.Prompt).HasAnswer) {

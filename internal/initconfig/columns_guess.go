@@ -180,8 +180,6 @@ func (c guesser) choosePrompts(ctx context.Context) error {
 	g = c.withoutRead(g)
 	lacksSettings := len(c.set.table.SettingsBeside(g.Question)) > 0
 	isBare := lacksSettings || slices.Contains(columns.TaskPrompts[1:], g.Question)
-	// Lettered options would get replies that the code compares with the option's text or index.
-	isBare = isBare && !(c.finder.usesReward(reward.Python) && c.set.table.LettersAnswers(g.Names))
 	isComplete := g.Needed == nil && !lacksSettings && !c.finder.rowsAsk
 	if g.OwnPrompt && (!c.needsAnswers() || g.OwnAnswer) && (isComplete || !isBare) {
 		own, audit := c.set.table.AuditPrompts(c.guess(c.set.names), c.promptUse())

@@ -40,7 +40,7 @@ func (w Work) newGrader(d *data.Data) *grpo.Grader {
 	s := w.Train.GRPO
 	return &grpo.Grader{
 		Settings: s, Seed: uint64(w.Train.Seed), Prompts: d.Prompts, Tokenizer: d.Tokenizer, Images: d.Images,
-		MaxPromptTokens: s.PromptLimit(w.Data.SequenceLength), SequenceLength: w.Data.SequenceLength,
+		MaxPromptTokens: s.PromptLimit(w.Data.SequenceLength), SequenceLength: w.Data.SequenceLength, Data: w.Data,
 	}
 }
 

@@ -3,7 +3,6 @@ package columns
 import (
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/tidwall/gjson"
 
@@ -24,14 +23,6 @@ func (t *Table) ReadElsewhere(g Guess, use PromptUse) []string {
 		c := t.column(path)
 		return c.rank(contextNames) < 0 || !use.Tools && !slices.Contains(use.CodeColumns, path) && !c.isQuotedIn(t.column(g.Question))
 	})
-}
-
-// LettersAnswers reports whether n's templates turn the answers into letters of options, which the rows do not have as such.
-func (t *Table) LettersAnswers(n Names) bool {
-	if n.Answer() == "" || !strings.Contains(t.Map(n, Use{Rewards: true}).Answer, "letter(") {
-		return false
-	}
-	return !t.column(n.Answer()).most(func(v gjson.Result) bool { return len(v.Str) == 1 && unicode.IsUpper(rune(v.Str[0])) })
 }
 
 // isQuotedIn reports whether other has the start of one of c's passages in most rows. other may be nil.

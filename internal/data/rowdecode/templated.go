@@ -94,6 +94,14 @@ func (t Templates) KeepsPrompt() bool { return t.Prompt == nil && t.text == nil 
 // ListsOptions reports whether the prompt has the row's options, so that the answer is a letter to generate.
 func (t Templates) ListsOptions() bool { return t.Prompt.UsesFilter(columns.LetteredFilter) }
 
+// LetteredPath returns the path of the answer if the completion prints it as an option's letter, or "".
+func (t Templates) LetteredPath() string {
+	if !t.completion.UsesFilter("letter") || len(t.answerPaths) == 0 {
+		return ""
+	}
+	return t.answerPaths[0]
+}
+
 func (x *Decoder) decodeTemplated(d *Document) error {
 	t := &x.Templates
 	if t.Chosen != nil {

@@ -29,6 +29,7 @@ type Grader struct {
 	Images          *data.ImageTable // of the rows; nil if the model reads only text
 	MaxPromptTokens int              // with tools
 	SequenceLength  int              // for advice
+	Data            data.Settings    // that read Prompts
 
 	functions *reward.Set // nil before Open
 	episodes  episode.Runner
@@ -133,6 +134,9 @@ func (g *Grader) Open(ctx context.Context, rank int, run reward.Run, log func(st
 		return err
 	} else if len(g.functions.Names()) == 0 {
 		return exit.User(fmt.Errorf("train.grpo.rewards: is empty, and %s has no method get_reward; add one, or name a reward such as answer or rewards.py:FUNCTION", g.EnvironmentFactory))
+	}
+	if err := g.checkLetters(all); err != nil && !run.KeepsMessages { // a resumed run cannot change its templates
+		return exit.User(err)
 	}
 	if g.episodes, err = g.NewRunner(g.functions, g.Tokenizer, g.Images, log); err != nil {
 		return err

@@ -2,6 +2,7 @@ package reward
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/tidwall/gjson"
@@ -56,6 +57,11 @@ func (c Completion) answerCell() string {
 		}
 	}
 	return usual
+}
+
+// PassesGroundTruth reports whether a function gets the row's answer without naming its column.
+func (s *Set) PassesGroundTruth() bool {
+	return slices.ContainsFunc(s.specs, func(p Spec) bool { return p.convention.Trainer == verl || p.convention.Trainer == easyR1 })
 }
 
 // withInput follows a trainer's name in Conventions if the function's input differs from that of earlier releases.
