@@ -33,6 +33,9 @@ const (
 	clearGap = 0.5
 	// likelyGap suffices once the dataset is known to be augmented.
 	likelyGap = 0.3
+
+	// Rows that fill a few templates are no copies, and have no gap. Those with over backgroundRank rows each have none anyway.
+	maxTemplates, minTemplateRows = 50, 4
 )
 
 // Row is what identifies a copy. The zero value matches no row.
@@ -221,19 +224,55 @@ func (s *wordIndex) find(r Row) (m match) {
 		}
 	}
 	own := s.weight(r.words...)
-	var top [backgroundRank]float64 // similarities, in descending order
+	var top [backgroundRank]neighbor // the nearest first
 	for row, weight := range shared {
-		similarity := 2 * weight / (own + s.weights[row])
-		if similarity > top[0] || similarity == top[0] && row < m.nearest {
-			m.nearest = row
-		}
-		for i := len(top) - 1; i >= 0 && similarity > top[i]; i-- {
+		n := neighbor{row, 2 * weight / (own + s.weights[row])}
+		for i := len(top) - 1; i >= 0 && n.isNearer(top[i]); i-- {
 			if i+1 < len(top) {
 				top[i+1] = top[i]
 			}
-			top[i] = similarity
+			top[i] = n
 		}
 	}
-	m.gap = top[0] - top[len(top)-1]
+	m.nearest = top[0].row
+	m.gap = top[0].similarity - top[len(top)-1].similarity
+	// The last row of a template must be near too, since unrelated rows also have words of their own.
+	group := top[:min(max(len(s.rows)/maxTemplates, minTemplateRows), len(top))]
+	if top[0].similarity-group[len(group)-1].similarity < m.gap/2 && s.shareTemplate(r, group) {
+		m.gap = 0
+	}
 	return m
+}
+
+type neighbor struct {
+	row        int32
+	similarity float64
+}
+
+func (n neighbor) isNearer(other neighbor) bool {
+	return n.similarity > other.similarity || n.similarity == other.similarity && n.row < other.row
+}
+
+// shareTemplate reports whether r and its neighbors are one sentence with different values filled in: each word is in all of them or
+// in at most half, and each row has a word of the second kind. An augmenter changes other words in each copy.
+func (s *wordIndex) shareTemplate(r Row, neighbors []neighbor) bool {
+	rows := []Row{r}
+	for _, n := range neighbors {
+		rows = append(rows, s.rows[n.row])
+	}
+	counts := map[uint32]int{}
+	for _, row := range rows {
+		for _, word := range row.words {
+			counts[word]++
+		}
+	}
+	fixed := 0
+	for _, n := range counts {
+		if n == len(rows) {
+			fixed++
+		} else if 2*n > len(rows) {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(rows, func(row Row) bool { return len(row.words) == fixed })
 }
