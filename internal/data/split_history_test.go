@@ -143,6 +143,8 @@ func TestHistoryFindsRewordedRows(t *testing.T) {
 		"added instruction":    {chats("#", "A"), chats("#\nAnswer with a letter.", "A"), 20},
 		"removed instruction":  {chats(`Label "#".`, "A"), chats("#", "A"), 20},
 		"other instruction":    {chats("Label this: #", "A"), chats("Which class?\n\n#\nReply:", "A"), 20},
+		"added JSON":           {chats("# \"É\"\nso", "A"), chats(`{"text": "# \"\u00c9\"\nso"}`, "A"), 20},
+		"removed JSON":         {chats(`{"text": "# \u0026 so", "lang": "en"}`, "A"), chats("# & so", "A"), 20},
 		"later turn":           {chats("%", "B", "#", "A"), chats("#", "A"), 20},
 		"other task":           {chats("Label this: #", "A"), chats("Translate: #", "Z"), 20},
 		"several instructions": {chats("#", "A"), chats("~, label this: #", "A"), 20},

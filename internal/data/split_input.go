@@ -2,6 +2,7 @@ package data
 
 import (
 	"bytes"
+	"encoding/json"
 	"slices"
 	"strings"
 	"unicode"
@@ -105,6 +106,15 @@ const minInputBytes = 8
 // inputs identifies a turn by its request, with and without each frame that it has.
 func (f frames) inputs(t turn, request string) (inputs []content) {
 	hashed := make([]string, 0, 8) // frames that differ in separators leave the same text
+	add := func(own string, minBytes int) {
+		if own = strings.TrimFunc(own, isSeparator); len(own) < minBytes || slices.Contains(hashed, own) {
+			return
+		}
+		hashed = append(hashed, own)
+		if c := t.input(own); !slices.Contains(inputs, c) {
+			inputs = append(inputs, c)
+		}
+	}
 	for _, before := range f.before {
 		rest, hasBefore := strings.CutPrefix(request, before)
 		if !hasBefore {
@@ -112,17 +122,25 @@ func (f frames) inputs(t turn, request string) (inputs []content) {
 		}
 		for _, after := range f.after {
 			own, hasAfter := strings.CutSuffix(rest, after)
-			standsAlone := (before == "" || strings.HasSuffix(before, "\n") || strings.HasSuffix(before, ": ")) && (after == "" || after[0] == '\n')
-			if own = strings.TrimFunc(own, isSeparator); !hasAfter || own == "" || len(own) < minInputBytes && !standsAlone {
-				continue
-			} else if slices.Contains(hashed, own) {
+			if !hasAfter {
 				continue
 			}
-			hashed = append(hashed, own)
-			if c := t.input(own); !slices.Contains(inputs, c) {
-				inputs = append(inputs, c)
+			if (before == "" || strings.HasSuffix(before, "\n") || strings.HasSuffix(before, ": ")) && (after == "" || after[0] == '\n') {
+				add(own, 1)
+			} else {
+				add(own, minInputBytes)
+			}
+			if strings.Contains(before, `"`) && strings.Contains(own, `\`) { // the frame may be JSON around an escaped input
+				add(unescapeJSON(own), minInputBytes)
 			}
 		}
 	}
 	return inputs
+}
+
+// unescapeJSON returns, in lower case, the text that s stands for within a JSON string, or "" if it is not valid there.
+func unescapeJSON(s string) string {
+	var unescaped string
+	_ = json.Unmarshal([]byte(`"`+s+`"`), &unescaped) // an error leaves it empty
+	return strings.ToLower(unescaped)
 }
