@@ -24,7 +24,8 @@ type answerKind struct {
 var answerKinds = map[string]answerKind{
 	"fractions": {reply: `so \boxed{0.5}`, right: []any{"1/2", "0.5"}, wrong: []any{"5", "0.05"}, marker: "boxed"},
 	"codes":     {reply: "so <answer>2134</answer>", right: []any{"2134"}, wrong: []any{"02134", "21340"}, marker: "tags"},
-	"versions":  {reply: "3.1", right: []any{"3.1"}, wrong: []any{"3.10", "3.9", "3.12"}},
+	"versions":  {reply: `so \boxed{3.1}`, right: []any{"3.1"}, wrong: []any{"3.10", "3.9", "3.12"}, marker: "boxed"},
+	"products":  {reply: `so \boxed{1/2}`, right: []any{"0.5"}, wrong: []any{"2a", "3ab"}, marker: "boxed"},
 	"reasons":   {reply: "the answer is Yes, cork floats", right: []any{"yes", "Yes"}, wrong: []any{"no"}, marker: "phrase"},
 	"lines":     {reply: "fig\nplum", right: []any{"fig\nplum"}, wrong: []any{"fig", "plum"}},
 	"rankings":  {reply: `["b", "a"]`, right: []any{[]string{"b", "a"}}, wrong: []any{[]string{"a", "b"}}},

@@ -218,6 +218,18 @@ func TestMatchByNumberKeepsCodes(t *testing.T) {
 	}
 }
 
+func TestFewVersionsAreCertainlyCodes(t *testing.T) {
+	for answers, want := range map[string]bool{"3.1 3.10 2.7": true, "0.1 0.10 0.25": false, "3.1 3.10 12.5 7.25": false} {
+		var d CodeDetector
+		for answer := range strings.FieldsSeq(answers) {
+			d.Add(answer)
+		}
+		if d.Certain() != want {
+			t.Errorf("%s: got %t", answers, !want)
+		}
+	}
+}
+
 func TestMatchByValueKeepsPadding(t *testing.T) {
 	for _, c := range []struct {
 		want, got string

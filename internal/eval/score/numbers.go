@@ -17,8 +17,8 @@ var (
 	plainNumber = lazyregexp.New(`^-?(0|[1-9]\d*|[1-9]\d{0,2}(,\d{3})+)(\.\d+)?([eE][-+]?\d+)?$`)
 	// code has leading zeros, or a letter before a decimal, as ICD's V58.69 has. AIME pads its answers to three digits.
 	code = lazyregexp.New(`^(0\d{3,}|(0\d\d|[A-Z]\d\d+)\.\d+)$`)
-	// hexadecimal needs a letter.
-	hexadecimal = lazyregexp.New(`^(?i)\d*[a-f][\da-f]*$`)
+	// hexadecimal needs a digit after a letter, which a product such as 2ab lacks.
+	hexadecimal = lazyregexp.New(`^(?i)[\da-f]*[a-f]\d[\da-f]*$`)
 	// paddedDate is a day and a month, such as 03/06. No fraction has leading zeros.
 	paddedDate   = lazyregexp.New(`^(0\d/\d+|\d+/0\d)$`)
 	decimalToken = lazyregexp.New(`^(\d+(?:\.\d+)?|\.\d+)(?:[eE]([-+]?\d+))?$`)
@@ -134,6 +134,8 @@ type CodeDetector struct {
 	answers, codes, decimals int
 	hexadecimals             int
 	written                  map[string]string // decimals, by their text without trailing zeros
+	wholeParts               map[string]int    // of the decimals
+	commonestWhole           int               // the highest of those counts, apart from that of 0
 	ambiguous                bool
 	zeroPadded, shortest     int // the most digits of a fraction that ends with 0, and the fewest of any
 }
@@ -143,10 +145,10 @@ func (d *CodeDetector) Add(text string) {
 	d.answers++
 	if code.MatchString(text) {
 		d.codes++
-	} else if hexadecimal.MatchString(text) && !plainNumber.MatchString(text) && strings.ContainsAny(text, "0123456789") {
+	} else if hexadecimal.MatchString(text) && !plainNumber.MatchString(text) {
 		d.hexadecimals++
 	}
-	_, fraction, _ := strings.Cut(text, ".")
+	whole, fraction, _ := strings.Cut(text, ".")
 	if strings.Trim(fraction, "0") == "" || !plainNumber.MatchString(text) {
 		return
 	}
@@ -155,7 +157,11 @@ func (d *CodeDetector) Add(text string) {
 		d.zeroPadded = max(d.zeroPadded, len(fraction))
 	}
 	if d.written == nil {
-		d.written = map[string]string{}
+		d.written, d.wholeParts = map[string]string{}, map[string]int{}
+	}
+	if whole != "0" {
+		d.wholeParts[strings.Clone(whole)]++
+		d.commonestWhole = max(d.commonestWhole, d.wholeParts[whole])
 	}
 	text = strings.Clone(text)
 	short := strings.TrimRight(text, "0")
@@ -170,8 +176,11 @@ func (d *CodeDetector) Found() bool {
 	return 50*d.codes > d.answers || d.ambiguous && 2*d.decimals > d.answers || d.Certain()
 }
 
-// Certain is the part of Found that the results of calculations do not meet: a fifth of the answers are hexadecimal, or most are
-// decimals that repeat, and whose trailing zeros do not pad them to one width, as with the versions 3.9 and 3.10.
+// Certain is the part of Found that the results of calculations do not meet: a tenth of the answers can only be hexadecimal, or most
+// are versions. Those are decimals whose trailing zeros do not pad them to one width, as with 3.9 and 3.10. They repeat, or else they
+// share a major version and two differ only in trailing zeros.
 func (d *CodeDetector) Certain() bool {
-	return 5*d.hexadecimals > d.answers || 2*d.decimals > d.answers && d.zeroPadded > d.shortest && 4*len(d.written) <= d.decimals
+	hasMixedWidths := 2*d.decimals > d.answers && d.zeroPadded > d.shortest
+	repeat, shareMajor := 4*len(d.written) <= d.decimals, 2*d.commonestWhole > d.answers
+	return 10*d.hexadecimals > d.answers || hasMixedWidths && (repeat || d.ambiguous && shareMajor)
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // Version rises when a correction changes scores, so that older ones are not compared with new ones.
-const Version = 10
+const Version = 11
 
 const (
 	maxBytes = 1 << 20

@@ -133,10 +133,11 @@ func TestCodesAreComparedAsText(t *testing.T) {
 		equal          bool
 	}{
 		{"3.10 3.9 3.11", "3.1", false},
-		{"1e5 ff 3a", "100000", false},
-		{"100000 ff 3a", "1e5", false},
+		{"1e5 ff a3", "100000", false},
+		{"100000 ff a3", "1e5", false},
 		{"3.10 3.90 3.11", "3.1", true},
 		{"1e5 25 3e2", "100000", true},
+		{"0.5 2a 3ab", "0.50", true},
 	} {
 		for _, marker := range []score.Marker{"", score.Boxed} {
 			task, err := newTask(t, "{}", Options{Marker: marker}, slices.Repeat(strings.Fields(c.answers), 4)...)
