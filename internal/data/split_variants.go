@@ -34,16 +34,20 @@ const maxComparedRows = 1 << 16
 // copyRow returns the first answer of a row, with its images or its first request.
 func (d *document) copyRow() nearcopy.Row {
 	d = d.asChat()
-	requests, answer := d.requests(), d.Text
-	if i := slices.IndexFunc(d.Chat.Messages, func(m chat.Message) bool { return m.Role == chat.Assistant && !m.NoLoss }); i >= 0 {
-		answer = d.Chat.Messages[i].Content
-	}
+	requests, answer := d.requests(), d.firstAnswer()
 	if d.images != nil {
 		return imageCopyRow(d.images, answer)
 	} else if len(requests) == 0 {
 		return nearcopy.Row{}
 	}
 	return nearcopy.NewRow(requests[0], answer)
+}
+
+func (d *document) firstAnswer() string {
+	if i := slices.IndexFunc(d.Chat.Messages, func(m chat.Message) bool { return m.Role == chat.Assistant && !m.NoLoss }); i >= 0 {
+		return d.Chat.Messages[i].Content
+	}
+	return d.Text
 }
 
 func (row promptRow) copyRow() nearcopy.Row {

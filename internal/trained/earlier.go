@@ -11,7 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
-// earlierReading is how an earlier stage reads rows whose answers a later one cannot find. It is zero if none does.
+// earlierReading is how an earlier stage reads rows that are not of a later one's task. It is zero if none does.
 type earlierReading struct {
 	stage    Model
 	template rowdecode.Template // without the instruction
@@ -45,10 +45,15 @@ func (m Model) Datasets(ctx context.Context) (all []data.Settings) {
 	return all
 }
 
-// readingFor finds the latest stage of m that can read the rows, if run, which starts from m, cannot find their answers.
-// A first stage's test file lacks the pairs of a DPO stage.
+// readingFor finds the latest stage of m that can read the rows, if run, which starts from m, cannot find their answers,
+// or has other ones. A first stage's test file lacks the pairs of a DPO stage.
 func (m Model) readingFor(ctx context.Context, rows data.Settings, run config.Config) earlierReading {
-	if m.Run == nil || len(run.Data.Sources) > 0 {
+	if m.Run == nil {
+		return earlierReading{}
+	}
+	if stage := m.stageWithAnswers(ctx, rows, run); stage.Run != nil {
+		return earlierReading{stage, withoutInstruction(stage.Run.Data.Template), true}
+	} else if len(run.Data.Sources) > 0 {
 		return earlierReading{}
 	}
 	d := readDatasets(ctx, config.Config{Data: rows})[0]
@@ -71,4 +76,27 @@ func (m Model) readingFor(ctx context.Context, rows data.Settings, run config.Co
 		m = m.previousStage(ctx)
 	}
 	return earlierReading{}
+}
+
+// stageWithAnswers returns the latest stage of m that has trained nearly all answers of the rows, if the supervised run, which
+// starts from m, has none of them, or has other labels. That tells two tasks with the same columns apart.
+func (m Model) stageWithAnswers(ctx context.Context, rows data.Settings, run config.Config) Model {
+	const nearlyAll = 0.9
+	if !run.Train.Supervised() {
+		return Model{}
+	}
+	answersAsIn := func(stage data.Settings) data.AnswerCounts {
+		return stage.ReadingOf(ctx, rows.Path, rows.Format, false).Settings.CountAnswers(ctx)
+	}
+	own, trained := answersAsIn(run.Data), run.Data.CountAnswers(ctx)
+	if share := own.ShareIn(trained); own.Rows == 0 || trained.Rows == 0 || share > 0.5 || share > 0 && !trained.AreLabels() {
+		return Model{}
+	}
+	for stages := 0; stages < maxStages && m.Run != nil; stages++ {
+		if m.Run.Train.Supervised() && answersAsIn(m.Run.Data).ShareIn(m.Run.Data.CountAnswers(ctx)) >= nearlyAll {
+			return m
+		}
+		m = m.previousStage(ctx)
+	}
+	return Model{}
 }

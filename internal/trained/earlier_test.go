@@ -68,6 +68,45 @@ func TestEarlierTaskKeepsItsPromptsAndScoring(t *testing.T) {
 	check("./", "../test.jsonl")
 }
 
+func TestAnswersTellTasksWithTheSameColumnsApart(t *testing.T) {
+	rows := func(answers string) string {
+		var content strings.Builder
+		for i, answer := range strings.Fields(answers) {
+			fmt.Fprintf(&content, `{"prompt": "Row %d", "completion": %q}`+"\n", i, answer)
+		}
+		return content.String()
+	}
+	for _, c := range []struct{ first, second, test, want string }{
+		{"buy sell", "calm calm sad sad", "buy sell", "First."},
+		{"buy sell other", "calm calm other other", "buy sell other", "First."},
+		{"buy sell", "prose text", "sell", "First."},
+		{"buy sell", "calm calm sad sad", "calm sad", "Second."},
+		{"yes no", "yes yes no no", "yes no", "Second."},
+		{"1 2 3 4", "1 7 8", "1 2 3 4", "Second."},
+		{"buy sell", "calm sad", "new words", "Second."},
+		{"buy sell", "", "buy sell", "Second."},
+	} {
+		writeFiles(t, map[string]string{
+			"first/config.yaml":  "data: {path: [a.jsonl], system: First.}",
+			"second/config.yaml": "{model: first/model, data: {path: [b.jsonl], system: Second.}}",
+			"a.jsonl":            rows(c.first), "b.jsonl": rows(c.second), "test.jsonl": rows(c.test),
+		})
+		if in, err := followTask(t, "second/", []string{"test.jsonl"}); err != nil || in.Rows.System != c.want {
+			t.Errorf("%+v: got the system prompt %q and error %v", c, in.Rows.System, err)
+		}
+		var m Model
+		m.readRunIn(t.Context(), "first/", "model", 1)
+		var cfg config.Config
+		b := config.Bind(&cfg)
+		for _, s := range []string{"data.path=[b.jsonl]", "data.system=Second.", "train.task.path=[test.jsonl]"} {
+			b.Set(s)
+		}
+		if _, err := m.Inherit(t.Context(), cfg, []string{taskPromptKey, taskAnswerKey}); (err != nil) != (c.want == "First.") {
+			t.Errorf("%+v: as the second stage's task: error = %v", c, err)
+		}
+	}
+}
+
 func TestStageScoresAnEarlierTaskWithItsInstruction(t *testing.T) {
 	writeFiles(t, twoTasks)
 	var m Model

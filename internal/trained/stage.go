@@ -86,11 +86,16 @@ func (m Model) inheritTask(ctx context.Context, s *Stage, cfg config.Config) err
 	rows.Path, rows.Format = cfg.Train.Task.Path, data.FormatAuto
 	earlier := m.readingFor(ctx, rows, cfg)
 	t := earlier.template
+	stage := earlier.stage
 	if t.Prompt == "" || t.Completion == "" || t.Each != "" {
+		differs := func(own, set, shared string) bool { return own != set && own != shared } // the rows may have the shared text
+		if earlier.otherTask && (differs(cfg.Data.System, stage.Run.Data.System, stage.System) ||
+			differs(cfg.Data.Instruction, stage.Run.Data.Instruction, stage.Instruction.String())) {
+			return otherPromptsError(stage)
+		}
 		return nil
 	}
 	if earlier.otherTask {
-		stage := earlier.stage
 		i, own := stage.Instruction, cfg.Data.Instruction
 		if i.String() != own && !isChat(t.Prompt) && !strings.Contains(i.Before+i.After, "{") {
 			t.Prompt = i.Before + t.Prompt + i.After
@@ -99,13 +104,17 @@ func (m Model) inheritTask(ctx context.Context, s *Stage, cfg config.Config) err
 			}
 		}
 		if i.String() != own || stage.System != cfg.Data.System {
-			return fmt.Errorf("train.task.path: the rows are those of the stage in %s, which had another system prompt or instruction%s",
-				stage.ConfigFile, text.Remedies("score them after the run with gofsdp eval --task, which prompts them as that stage did",
-					"to score them with this stage's prompts, set "+taskPromptKey+" and "+taskAnswerKey))
+			return otherPromptsError(stage)
 		}
 	}
 	s.Values[taskPromptKey], s.Values[taskAnswerKey] = t.Prompt, t.Completion
 	return nil
+}
+
+func otherPromptsError(stage Model) error {
+	return fmt.Errorf("train.task.path: the rows are those of the stage in %s, which had another system prompt or instruction%s",
+		stage.ConfigFile, text.Remedies("score them after the run with gofsdp eval --task, which prompts them as that stage did",
+			"to score them with this stage's prompts, set "+taskPromptKey+" and "+taskAnswerKey))
 }
 
 func (m Model) mediaLimits(own data.Settings, open []string) map[string]string {
