@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/gofsdp/gofsdp/internal/batch/imagefeed"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/history"
+	"github.com/gofsdp/gofsdp/internal/data/tokenizer"
 	"github.com/gofsdp/gofsdp/internal/record"
 )
 
@@ -23,7 +25,7 @@ type History struct {
 const MissingHistory = "the rows that the model was trained on are not known, because " + history.File +
 	" is only in the run directory, and only since v0.14"
 
-// AugmentedCopies returns the history keys of the rows without images that may be scored, and that copy trained rows of earlier datasets.
+// AugmentedCopies returns the history keys of the rows that may be scored, and that copy trained rows of earlier datasets.
 func (w Work) AugmentedCopies(ctx context.Context, trained *history.Set, earlier []data.Settings) (keys []uint64) {
 	scored := w.Data.Datasets()
 	if len(w.Data.Validation) > 0 {
@@ -34,9 +36,21 @@ func (w Work) AugmentedCopies(ctx context.Context, trained *history.Set, earlier
 		scored = append(scored, task.Settings(ctx, w.Data))
 	}
 	for _, rows := range scored {
-		keys = append(keys, rows.ForImages("", 0).AugmentedCopies(ctx, nil, trained, earlier)...)
+		tok, rows := w.withImages(ctx, rows)
+		keys = append(keys, rows.AugmentedCopies(ctx, tok, trained, earlier)...)
 	}
 	return keys
+}
+
+// withImages turns on the reading of the rows' images, if they have any, and returns the tokenizer that it needs. Check reports any error.
+func (w Work) withImages(ctx context.Context, rows data.Settings) (*tokenizer.Tokenizer, data.Settings) {
+	w.SkipWeights = true
+	if rows.HasImages(ctx) {
+		if m, tok, err := w.openModel(); err == nil && tok != nil {
+			return tok, imagefeed.Enable(rows, m.Source)
+		}
+	}
+	return nil, rows
 }
 
 // taskFilter returns the filter for the rows of train.task.path, or nil.
