@@ -32,16 +32,29 @@ func instructionOf(before, after string) rowdecode.Instruction {
 // SharedInstruction is Data.Instruction for the first rows of s. It is zero if they cannot be read.
 // One question that all rows ask about their media is the instruction's After.
 func (s Settings) SharedInstruction(ctx context.Context) rowdecode.Instruction {
+	messages, hasMedia := s.firstRequests(ctx)
+	if hasMedia && len(messages) > 1 && len(slices.Compact(slices.Clone(messages))) == 1 {
+		return instructionOf("", messages[0])
+	}
+	return instructionOf(chat.SharedLines(messages))
+}
+
+// SharedLabel is chat.SharedLabel for the first rows of s.
+func (s Settings) SharedLabel(ctx context.Context) string {
+	messages, _ := s.firstRequests(ctx)
+	return chat.SharedLabel(messages)
+}
+
+// firstRequests returns the first user message of the first rows, without their media.
+func (s Settings) firstRequests(ctx context.Context) (messages []string, hasMedia bool) {
 	s = s.forEvaluation()
 	s.BadRows, s.Template.Chat = skipBadRows, false
 	c, err := newCorpus(ctx, s, nil, nil)
 	if err != nil {
-		return rowdecode.Instruction{}
+		return nil, false
 	}
 	c.ExpectQuestions(true)
-	hasMedia := false
 	c.onImage = func(imageref.Root, imageref.Source) { hasMedia = true }
-	var messages []string
 	_ = c.each(ctx, func(d *document) error { // whoever reads the rows reports the error
 		d = d.asChat()
 		message := d.Prompt
@@ -54,10 +67,7 @@ func (s Settings) SharedInstruction(ctx context.Context) rowdecode.Instruction {
 		}
 		return nil
 	})
-	if hasMedia && len(messages) > 1 && len(slices.Compact(slices.Clone(messages))) == 1 {
-		return instructionOf("", messages[0])
-	}
-	return instructionOf(chat.SharedLines(messages))
+	return messages, hasMedia
 }
 
 // mediaTags removes the tags that stay text while no file is opened.

@@ -78,25 +78,29 @@ func (m Model) readingFor(ctx context.Context, rows data.Settings, run config.Co
 	return earlierReading{}
 }
 
-// stageWithAnswers returns the latest stage of m that has trained nearly all answers of the rows, if the supervised run, which
-// starts from m, has none of them, or has other labels. That tells two tasks with the same columns apart.
+// stageWithAnswers returns the latest stage of m that has trained nearly all answers of the rows, if a later supervised stage, or run,
+// which starts from m, has none of them, or has other labels. That tells two tasks with the same columns apart.
 func (m Model) stageWithAnswers(ctx context.Context, rows data.Settings, run config.Config) Model {
 	const nearlyAll = 0.9
-	if !run.Train.Supervised() {
-		return Model{}
+	compare := func(stage data.Settings) (own, trained data.AnswerCounts) {
+		return stage.ReadingOf(ctx, rows.Path, rows.Format, false).Settings.CountAnswers(ctx), stage.CountAnswers(ctx)
 	}
-	answersAsIn := func(stage data.Settings) data.AnswerCounts {
-		return stage.ReadingOf(ctx, rows.Path, rows.Format, false).Settings.CountAnswers(ctx)
-	}
-	own, trained := answersAsIn(run.Data), run.Data.CountAnswers(ctx)
-	if share := own.ShareIn(trained); own.Rows == 0 || trained.Rows == 0 || share > 0.5 || share > 0 && !trained.AreLabels() {
-		return Model{}
-	}
+	isOtherTask := false
 	for stages := 0; stages < maxStages && m.Run != nil; stages++ {
-		if m.Run.Train.Supervised() && answersAsIn(m.Run.Data).ShareIn(m.Run.Data.CountAnswers(ctx)) >= nearlyAll {
-			return m
+		if !isOtherTask {
+			own, trained := compare(run.Data)
+			share := own.ShareIn(trained)
+			isOtherTask = run.Train.Supervised() // DPO and GRPO go on with the task of m
+			if share > 0.5 || isOtherTask && (own.Rows == 0 || trained.Rows == 0 || share > 0 && !trained.AreLabels()) {
+				break
+			}
 		}
-		m = m.previousStage(ctx)
+		if isOtherTask && m.Run.Train.Supervised() {
+			if own, trained := compare(m.Run.Data); own.ShareIn(trained) >= nearlyAll {
+				return m
+			}
+		}
+		run, m = *m.Run, m.previousStage(ctx)
 	}
 	return Model{}
 }

@@ -127,6 +127,8 @@ func TestStageScoresAnEarlierTaskWithItsInstruction(t *testing.T) {
 func TestStageRejectsASecondInstruction(t *testing.T) {
 	for row, rejected := range map[string]bool{
 		`{"instruction": "Name the mood of this text.", "input": "Row N", "output": "calm"}`: true,
+		`{"prompt": "Name the mood of this text: Row N", "completion": "calm"}`:              true,
+		`{"prompt": "Subject: Row N", "completion": "greet"}`:                                false,
 		`{"instruction": "Row N", "output": "greet"}`:                                        false,
 		`{"prompt": "Intent: of the following text\nRow N", "completion": "greet"}`:          false,
 	} {

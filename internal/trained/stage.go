@@ -218,10 +218,13 @@ func (m Model) inheritInstruction(ctx context.Context, s *Stage, datasets []*dat
 	return nil
 }
 
-// checkOwnInstruction rejects rows that all begin with lines which the model's did not have, and which lack its instruction.
+// checkOwnInstruction rejects rows that all begin with lines, or a label, which the model's did not have, and which lack its instruction.
 // They are probably of another task, whose prompts must not get that instruction too.
 func (m Model) checkOwnInstruction(ctx context.Context, rows data.Settings) error {
 	own := strings.TrimSpace(strings.TrimPrefix(rows.SharedInstruction(ctx).Before, rowdecode.AlpacaHeadings[chat.User]))
+	if own == "" {
+		own = rows.SharedLabel(ctx)
+	}
 	trained := strings.TrimSpace(m.Instruction.Before)
 	known := append(userMessages[string](m.Data.Serving.Request), trained)
 	if own == "" || strings.Contains(own, trained) || slices.ContainsFunc(known, func(s string) bool { return strings.Contains(s, own) }) {

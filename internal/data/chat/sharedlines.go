@@ -47,3 +47,21 @@ func SharedLines(messages []string) (before, after string) {
 	}
 	return before, after
 }
+
+// SharedLabel returns the text up to a colon with which nearly all of the distinct messages begin their first line, or "".
+// It is as long as an instruction, unlike "Question:".
+func SharedLabel(messages []string) string {
+	messages = slices.Compact(slices.Sorted(slices.Values(messages)))
+	counts := map[string]int{}
+	for _, m := range messages {
+		label, _, found := strings.Cut(strings.TrimSpace(m), ": ")
+		if !found || len(label) < minInstructionBytes || strings.Contains(label, "\n") {
+			continue
+		}
+		counts[label]++
+		if counts[label] >= minSharingMessages && float64(counts[label]) >= sharedShare*float64(len(messages)) {
+			return label + ":"
+		}
+	}
+	return ""
+}
