@@ -64,6 +64,14 @@ func (r reporter) forSource(key keyPrefix) *reporter {
 	return &r
 }
 
+// forNewRuns returns the reporter for a check that a stored run's release may have lacked. It only warns that run, which thus resumes.
+func (r reporter) forNewRuns(s Settings) *reporter {
+	if s.hasStoredSplit() {
+		r.refusals = nil
+	}
+	return &r
+}
+
 // logOnce logs only the first message of each format about a source, over all files and passes.
 func (r *reporter) logOnce(about keyPrefix, format string, args ...any) {
 	if id := string(about) + format; !r.logged[id] {

@@ -339,19 +339,21 @@ func (r columnReport) reportCoordinates(a boxAudit, total int) {
 		r.reportConversion(a, total)
 	}
 	const minRows, pixelsPerOther = 10, 20
+	strict := r.forNewRuns(r.settings)
 	if unit == "" && 10*a.keyed.rows >= 9*total && r.images != nil && !r.images.pixelBoxes { // a few may be a chart's values
 		a.inPixels = a.keyed
 	}
 	if a.percent.rows >= minRows && 10*a.percent.rows >= 9*a.rows {
-		a.percent.report(r.gate(AllowWrongUnit), "warning: all boxes and points are between 0 and 100", of,
+		a.percent.report(strict.gate(AllowWrongUnit), "warning: all boxes and points are between 0 and 100", of,
 			"if those are percent of the image's sides, convert them with "+set+boxes.Percent)
 		a.inPixels, a.resized = tally{}, tally{} // their advice would be wrong
 	}
 	if n := a.inPixels.rows; n >= minRows && 10*n >= total && n >= pixelsPerOther*a.notPixels {
-		a.inPixels.report(r.gate(AllowWrongUnit), "warning: this model counts from 0 to 1000, but boxes or points fit the image's pixels", of,
+		a.inPixels.report(strict.gate(AllowWrongUnit), "warning: this model counts from 0 to 1000, but boxes or points fit the image's pixels", of,
 			"name their unit"+text.Remedies("for pixels, "+set+boxes.Pixels, "for 0 to 1000, "+set+boxes.Thousandths))
 	}
-	a.otherSize.report(r.gateIfCommon(AllowWrongUnit, a.otherSize.rows, total), "warning: boxes were generated in another unit or for another image size", of,
+	a.otherSize.report(strict.gateIfCommon(AllowWrongUnit, a.otherSize.rows, total),
+		"warning: boxes were generated in another unit or for another image size", of,
 		"generate them with a model of this family, and give it the same data.images.max_tokens")
 	if a.rows == 0 {
 		return

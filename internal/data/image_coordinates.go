@@ -295,7 +295,7 @@ func (r columnReport) reportConversion(a boxAudit, total int) {
 	if a.rows > 0 {
 		r.log("data: converted boxes and points from %s to %s in %d of %s; %d have none", unit, modelUnit, a.rows, of, total-a.rows)
 	} else if !r.Unanswered {
-		log := r.gateIfCommon(AllowWrongUnit, a.leftInPrompt.rows, max(total, 1))
+		log := r.forNewRuns(r.settings).gateIfCommon(AllowWrongUnit, a.leftInPrompt.rows, max(total, 1))
 		log("warning: data.images.coordinates has no effect, because none of %s has an image with a box or point; write them as in [x1, y1, x2, y2] or (x, y)", of)
 	}
 	a.inProse.report(r.log, "data: bare numbers in sentences are converted as coordinates", of, "if they are transcribed text, put that in double quotes")

@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/boxes"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
 	"github.com/gofsdp/gofsdp/internal/data/pixels"
 )
@@ -62,14 +63,23 @@ var placeholder = lazyregexp.New(`<[a-z]\w{0,15}>`)
 // hasPlaceholder reports whether a chat has a tag such as <s0> that is a key in an unread column, or an unclosed <region>.
 func hasPlaceholder(cells chat.Columns, isRead func(column string) bool, d *document) bool {
 	for _, m := range d.Chat.Messages {
-		tag := placeholder.FindString(m.Content)
-		if tag == "" || strings.Contains(m.Content, "</"+tag[1:]) {
-			continue
+		for _, tag := range placeholder.FindAllString(m.Content, -1) {
+			fillsIn := func(c chat.Column) bool {
+				v := columns.Parse(c.Value)
+				return !isRead(c.Name) && (v.IsObject() || v.IsArray()) && (strings.HasPrefix(tag, "<region") || hasKey(v, tag))
+			}
+			if !strings.Contains(m.Content, "</"+tag[1:]) && slices.ContainsFunc(cells, fillsIn) {
+				return true
+			}
 		}
-		if slices.ContainsFunc(cells, func(c chat.Column) bool {
-			isNested := c.Value.IsObject() || c.Value.IsArray()
-			return isNested && !isRead(c.Name) && (strings.HasPrefix(tag, "<region") || strings.Contains(c.Value.Raw, `"`+tag+`":`))
-		}) {
+	}
+	return false
+}
+
+// hasKey reports whether an object in v has the key, at any depth.
+func hasKey(v gjson.Result, key string) bool {
+	for name, value := range v.ForEach {
+		if name.Str == key || value.Type == gjson.JSON && hasKey(value, key) {
 			return true
 		}
 	}
@@ -88,8 +98,8 @@ func (h *mediaHints) add(cells chat.Columns, isRead func(column string) bool, d 
 	if question != "" && question != h.lastQuestion {
 		h.lastQuestion = strings.Clone(question)
 	}
-	if answers := cells.Get("answers"); answers.Get("1").Type == gjson.String && gjson.Get(d.Answer(), "1").Str == answers.Get("1").Str &&
-		strings.HasPrefix(d.Answer(), "[") {
+	second := columns.Parse(cells.Get("answers")).Get("1")
+	if second.Type == gjson.String && gjson.Get(d.Answer(), "1").Str == second.Str && strings.HasPrefix(d.Answer(), "[") {
 		h.answerLists.add(d.Row)
 	}
 	if hasPlaceholder(cells, isRead, d) {

@@ -91,6 +91,8 @@ func TestRowsThatMisdescribeTheirMediaStopTheRun(t *testing.T) {
 		{"white icon", "", about("white.png", "a", ""), "is blank"},
 		{"black icon", "", about("black.png", "a", ""), ""},
 		{"placeholder", "", clip("clip", "From <s0>", `, "meta": {"token": {"<s0>": 1}}`), "stays text"},
+		{"placeholder after a tag", "", clip("clip", "a<br>from <s0>", `, "meta": "{'token': {'<s0>': 1}}"`), "stays text"},
+		{"span in a cell", "", clip("clip", "a", `, "clip": "[0.5, 1.5]"`), "seems to mark a segment"},
 		{"region", "", about("A.png", "<region> is red", `, "masks": [[1, 2]]`), "stays text"},
 		{"other tag", "", about("A.png", "a<br>b", `, "meta": {"id": 1}`), ""},
 		{"span as a pair", "", clip("clip", "a", `, "meta": {"split": [0.5, 1.5]}`), "seems to mark a segment"},
@@ -137,6 +139,12 @@ func TestRowsThatMisdescribeTheirMediaStopTheRun(t *testing.T) {
 			} else {
 				wantError(t, err, c.want)
 			}
+			if strings.Contains(c.rows, "image_digest") { // no release wrote that
+				return
+			}
+			s.HoldoutHash, s.MinKept = HoldoutHashInput, 0 // a run of an earlier release resumes
+			_, err = Open(t.Context(), s, o)
+			must(t, err)
 		})
 	}
 }

@@ -267,7 +267,7 @@ func (r columnReport) report() (wrong int) {
 		if a == nil {
 			continue
 		}
-		a.tokenizer.report(f.path, r.reporter)
+		a.tokenizer.report(f.path, r.forNewRuns(r.settings))
 		a.empty.report(f.path, r.log)
 		r.reportHints(f, a)
 		r.reportSpans(a.spans)
@@ -311,7 +311,7 @@ func (r columnReport) report() (wrong int) {
 		delete(unused, column)
 		maps.DeleteFunc(ignored, func(part string, _ int) bool { return strings.HasPrefix(part, fmt.Sprintf("column %.40q", column)) })
 	}
-	answers.report(r.reporter)
+	answers.report(r.reporter, r.settings)
 	if r.enforces(AllowUnfinishedReplies) && !r.settings.promptsOnly() {
 		delete(ignored, unfinishedPart) // those rows are excluded
 	}

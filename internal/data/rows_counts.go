@@ -155,7 +155,7 @@ var missingAnswerWarnings = [rowdecode.NumMissingAnswers]string{
 	rowdecode.ErrorCell: text.LeftOutRows + "%s whose answer is an error cell like #N/A, such as %s; to train on them, correct their formulas",
 }
 
-func (n rowCounts) report(r *reporter) {
+func (n rowCounts) report(r *reporter, s Settings) {
 	log := r.log
 	if n.usable == 0 { // the pass has failed, and its error has the reason
 		return
@@ -181,7 +181,8 @@ func (n rowCounts) report(r *reporter) {
 			"  - give the plain messages instead\n  - or if the prompts are strings, set data.template.chat to false, without data.system", t.rows, of, t.first)
 	}
 	if t := n.markedUp; t.rows > 0 {
-		r.gateIfCommon(AllowTemplateMismatch, t.rows, total)("warning: a reply looks like a rendered chat in %d of %s, such as %s, so the model would learn to write that markup:\n"+
+		log := r.forNewRuns(s).gateIfCommon(AllowTemplateMismatch, t.rows, total)
+		log("warning: a reply looks like a rendered chat in %d of %s, such as %s, so the model would learn to write that markup:\n"+
 			"  - give only the reply's text\n  - or if both answers of a pair are whole chats, remove the prompt's column", t.rows, of, t.first)
 	}
 	if headers := n.account.LeftOut[rowcount.RepeatedHeader]; headers > 0 {

@@ -11,6 +11,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
 )
 
@@ -49,13 +50,13 @@ func (a *columnAudit) addHints(cells chat.Columns, d *document) {
 	if d.images == nil && d.Contains("![") && slices.ContainsFunc(d.requests(), markdownImage.MatchString) {
 		a.count(markdownImages)
 	}
-	if d.images == nil && a.readsImages && slices.ContainsFunc(d.Chat.Messages, expectsMedia) {
+	if d.images == nil && slices.ContainsFunc(d.Chat.Messages, expectsMedia) {
 		a.count(missingMedia)
 	}
 	if a.readsImages {
 		a.hints.media.add(cells, a.read, d)
 	}
-	if output := cells.Get("output"); !a.templated && output.IsArray() && areTwoSentences(output.Array()) {
+	if output := columns.Parse(cells.Get("output")); !a.templated && output.IsArray() && areTwoSentences(output.Array()) {
 		a.hints.answerPairs++
 	}
 	for _, c := range cells {

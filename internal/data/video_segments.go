@@ -14,6 +14,7 @@ import (
 	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data/chat"
+	"github.com/gofsdp/gofsdp/internal/data/columns"
 )
 
 // segmentTemplate makes a video part of a row's columns. With the filter tojson, the messages would stay text.
@@ -37,13 +38,14 @@ func segmentColumn(cells chat.Columns, isRead func(column string) bool, d *docum
 	const maxTimeBytes = 16
 	var times []float64
 	for _, c := range cells {
-		name, value := strings.Join(chat.NameWords(c.Name), " "), c.Value.String()
-		isTime := timeName.MatchString(name) && len(value) <= maxTimeBytes
-		isSpan := spanName.MatchString(name) && (c.Value.IsArray() || c.Value.IsObject())
 		if isRead(c.Name) {
 			continue
-		} else if !isTime && !isSpan {
-			if start, end := spanIn(name, c.Value); isPartOfVideo(start, end, d) {
+		}
+		name, value, parsed := strings.Join(chat.NameWords(c.Name), " "), c.Value.String(), columns.Parse(c.Value)
+		isTime := timeName.MatchString(name) && len(value) <= maxTimeBytes
+		isSpan := spanName.MatchString(name) && (parsed.IsArray() || parsed.IsObject())
+		if !isTime && !isSpan {
+			if start, end := spanIn(name, parsed); isPartOfVideo(start, end, d) {
 				times, column = append(times, start, end), cmp.Or(column, c.Name)
 			}
 			continue
@@ -134,7 +136,7 @@ func parseTime(time string) (seconds, unit float64) {
 }
 
 // checkSegments rejects a file in which many rows were read with their whole video, although a column marks a part.
-// Like checkUnreadVideos, it also applies to eval.
+// Like checkUnreadVideos, it also applies to eval. A run of an earlier release, which found fewer segments, resumes.
 func (r columnReport) checkSegments(f *file) error {
 	a := r.audits[f.path]
 	if a == nil || a.segments == 0 {
@@ -146,7 +148,7 @@ func (r columnReport) checkSegments(f *file) error {
 		`to read the segment, give each video as an object, such as {"video": "a.mp4", "video_start": 1, "video_end": 2}`,
 		"set data.template.prompt to this, with your columns in place of video, start, end and question: " + segmentTemplate,
 	}
-	if r.settings.Allows(AllowUnusedData) || 10*a.segments < a.rows {
+	if r.settings.Allows(AllowUnusedData) || r.settings.hasStoredSplit() || 10*a.segments < a.rows {
 		r.logOnce("", "warning: %s%s", problem, text.Remedies(remedies...))
 		return nil
 	}

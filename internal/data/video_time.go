@@ -100,7 +100,8 @@ func (a *spanAudit) add(d *document) {
 
 func (r columnReport) reportSpans(a spanAudit) {
 	if 2*(a.outside.rows-a.reversed) > a.videos {
-		a.outside.report(r.gate(AllowWrongUnit), "warning: a time span is outside the times of its frames", text.Count(a.videos, "row"),
+		log := r.forNewRuns(r.settings).gate(AllowWrongUnit)
+		a.outside.report(log, "warning: a time span is outside the times of its frames", text.Count(a.videos, "row"),
 			"give the spans in those seconds, or set data.videos.fps to the rate of lists and folders of frames")
 	}
 }

@@ -107,7 +107,7 @@ func TextsWithLog(ctx context.Context, s Settings, log func(format string, args 
 		return nil, err
 	}
 	if s.EmptyAnswers == skipEmptyAnswers {
-		sumCounts(c.files).report(&c.reporter)
+		sumCounts(c.files).report(&c.reporter, c.settings)
 	}
 	return trainingTexts(ctx, c), nil
 }

@@ -32,7 +32,8 @@ func TestFilledTemplatesAreNoCopies(t *testing.T) {
 		for i := range c.sentences {
 			words := random.Perm(1000)[:8]
 			for n := range 12 {
-				if row := NewRow(c.vary(words, (n+i)%12), fmt.Sprint(i%3)); n < 2 {
+				row := NewRow(c.vary(words, (n+i)%12), fmt.Sprint(i%3))
+				if n < 2 {
 					evaluated = append(evaluated, row)
 				} else {
 					index.Add(row)
