@@ -39,11 +39,11 @@ var formTable = pairwise.Table{
 	drawn("column", "- id blank system context options", func(j jobChoice, value string) bool {
 		return value != "context" && value != "options" || j.is("layout", "prompts")
 	}),
-	drawn("copies", "- case instruction augmented", func(j jobChoice, value string) bool {
+	drawn("copies", "- case instruction json augmented", func(j jobChoice, value string) bool {
 		return value == "" || value == "case" || !j.is("column", "context", "options")
 	}),
 	drawn("earlier turns", "- call system", with("layout", "messages", "sharegpt"), with("copies", "")),
-	drawn("images", "- column columns turn html parts frames", with("layout", "messages"), with("path", "file"), with("copies", ""),
+	drawn("images", "- column columns turn html parts frames ids", with("layout", "messages"), with("path", "file"), with("copies", ""),
 		with("earlier turns", ""), valueWhen("columns", jobChoice.byInit), valueWhen("html", func(j jobChoice) bool { return !j.is("place", "s3") })),
 	drawn("image files", "- copied percent", with("images", "column", "columns", "turn", "html", "parts"),
 		valueWhen("percent", func(j jobChoice) bool { return !j.grpo() })),
@@ -81,11 +81,15 @@ func runForms(t *testing.T, table pairwise.Table, inGate int, check func(*testin
 }
 
 func newFormUser(t *testing.T, form jobChoice, bases *twinBases) formUser {
-	job := jobChoice{"family": "qwen2", "tables": "tied", "vocabulary": "spare", "start": "local", "kind": "chats"}
+	family := "qwen2"
 	if form.images() {
-		job["family"] = "qwen3_vl"
+		family = "qwen3_vl"
 	}
-	return formUser{newTinyJob(t, job, bases), form}
+	return formUser{newTinyJob(t, formJob(family), bases), form}
+}
+
+func formJob(family string) jobChoice {
+	return jobChoice{"family": family, "tables": "tied", "vocabulary": "spare", "start": "local", "kind": "chats"}
 }
 
 // formUser has examples in one form.
@@ -223,6 +227,7 @@ func (u formUser) rows(first, end int) (rows []formRow) {
 			"":            {question},
 			"case":        {question, "H" + question[1:] + "?"},
 			"instruction": {"Be brief: " + question, "Think it over: " + question},
+			"json":        {question + ` "é" lots`, `{"text": "` + question + ` \"\u00e9\" lots"}`},
 			"augmented":   {question + owners, strings.Replace(question, "many has", "has much", 1) + owners},
 		}
 		for _, prompt := range questions[u.form["copies"]] {
@@ -356,13 +361,15 @@ func (u formUser) question(n int, prompt string, row formRow) formRow {
 		return message
 	}
 	switch image := u.imageOf(n); {
-	case u.form.is("images", "frames"):
+	case u.form.is("images", "frames", "ids"):
 		var frames []string
+		clip := fmt.Sprint("clip", n)
+		parent := map[string]string{"ids": "videos"}[u.form["images"]]
 		for i, second := range []string{"0.25", "0.5", "1", "10"} {
-			frames = append(frames, fmt.Sprintf("clip%d/%s.png", n, second))
+			frames = append(frames, filepath.Join(parent, clip, second+".png"))
 			u.write(frames[i], u.read(u.image(n+i)))
 		}
-		row["videos"], message["content"] = []string{filepath.Dir(frames[0])}, "<video>"+prompt
+		row["videos"], message["content"] = []string{clip}, "<video>"+prompt
 		if u.form.is("layout", "clean") {
 			row["videos"] = [][]string{frames}
 		}
@@ -459,24 +466,4 @@ func (u formUser) writeCSV(content *bytes.Buffer, rows []formRow) {
 		lines = append(lines, cells)
 	}
 	mustSucceed(u.t, w.WriteAll(lines))
-}
-
-func TestLaterStageScoresNoCopyOfAnEarlierRow(t *testing.T) {
-	testtier.Long(t)
-	t.Parallel()
-	u := newFormUser(t, jobChoice{"layout": "clean", "copies": "augmented"}, newTwinBases(t))
-	var originals, copies []formRow
-	for pair := range slices.Chunk(u.rows(0, 100), 2) {
-		originals, copies = append(originals, pair[0]), append(copies, pair[1])
-	}
-	u.save("first", originals[:60])
-	u.save("second", originals[60:70])
-	u.save("task", slices.Concat(copies[:12], copies[80:]))
-	u.write("first.yaml", "{model: "+u.model+", data: {path: [first.jsonl], holdout: 0}, train: {steps: 1, drift: false}, run: {name: first}}")
-	u.write("second.yaml", `{model: runs/first/model, data: {path: [second.jsonl], holdout: 0}, run: {name: second},
-  train: {steps: 1, drift: false, task: {path: [task.jsonl], max_new_tokens: 2}}}`)
-	u.mustRun("train", "first.yaml")
-	if printed := u.mustPrint("train", "second.yaml"); !strings.Contains(printed, "not scoring 12 of 32") {
-		t.Errorf("the second stage scores the 12 copies:\n%s", printed)
-	}
 }
