@@ -72,7 +72,7 @@ func (x *decoder) probeImages(f *file, only string) (found imageProbe) {
 			if s.IsPath() && (len(s.Name) > maxPathBytes || strings.Contains(s.Name, "\n") || !named && n >= thoroughRows) {
 				return false
 			}
-			if only != "" {
+			if only != "" || column == x.ImageColumn() { // which a run reads
 				s = root.WithExtension(s)
 			}
 			err := root.Check(s)
