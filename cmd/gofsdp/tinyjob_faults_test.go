@@ -94,7 +94,7 @@ func TestDrawnFaultsStop(t *testing.T) {
 	runForms(t, faultTable, 2, func(t *testing.T, form jobChoice, bases *twinBases) {
 		fault := inputFaults[form["fault"]]
 		maps.Copy(form, jobChoice{"layout": "messages", "images": fault.media, "answers": "words"})
-		u := formUser{newTinyJob(t, formJob(form["family"]), bases), form}
+		u := formUser{tinyJob: newTinyJob(t, formJob(form["family"]), bases), form: form}
 		rows := u.rows(0, 24)
 		run := func(name string) (printed string, err error) {
 			path := u.save(name, rows)

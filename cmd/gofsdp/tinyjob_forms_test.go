@@ -29,25 +29,31 @@ import (
 var formTable = pairwise.Table{
 	drawn("kind", "completions dpo grpo"),
 	drawn("made by", "init file"),
-	drawn("layout", "prompts messages sharegpt alpaca", func(j jobChoice, value string) bool {
+	drawn("layout", "prompts messages sharegpt alpaca queries", func(j jobChoice, value string) bool {
 		return !j.grpo() || value == "prompts" || value == "messages"
-	}),
+	}, valueWhen("queries", func(j jobChoice) bool { return j.dpo() && j.byInit() })),
 	drawn("format", "jsonl json csv spreadsheet gzip"),
 	drawn("path", "file notes markers partitions splits"),
 	drawn("answers", "words numbers empty", valueWhen("empty", func(j jobChoice) bool { return j.is("kind", "completions") })),
-	drawn("place", "- upload s3"),
+	drawn("place", "- upload s3 s3a"),
 	drawn("column", "- id blank system context options", func(j jobChoice, value string) bool {
 		return value != "context" && value != "options" || j.is("layout", "prompts")
-	}),
+	}, valueWhen("system", func(j jobChoice) bool { return !j.is("layout", "queries") })),
 	drawn("copies", "- case instruction json augmented", func(j jobChoice, value string) bool {
 		return value == "" || value == "case" || !j.is("column", "context", "options")
 	}),
 	drawn("earlier turns", "- call system", with("layout", "messages", "sharegpt"), with("copies", "")),
-	drawn("images", "- column columns turn html parts frames ids", with("layout", "messages"), with("path", "file"), with("copies", ""),
-		with("earlier turns", ""), valueWhen("columns", jobChoice.byInit), valueWhen("html", func(j jobChoice) bool { return !j.is("place", "s3") })),
+	drawn("images", "- column singular columns turn html parts frames ids urls",
+		with("layout", "messages"), with("path", "file"), with("copies", ""),
+		with("earlier turns", ""), valueWhen("columns", jobChoice.byInit), valueWhen("urls", jobChoice.onS3),
+		valueWhen("html", isLocal), valueWhen("ids", isLocal)),
 	drawn("image files", "- copied percent", with("images", "column", "columns", "turn", "html", "parts"),
 		valueWhen("percent", func(j jobChoice) bool { return !j.grpo() })),
 }
+
+func (j jobChoice) onS3() bool { return j.is("place", "s3", "s3a") }
+
+func isLocal(j jobChoice) bool { return !j.onS3() }
 
 // TestDrawnFormsTrainAsCleanRows saves examples as people keep them, and as one JSONL file of chats. Both must give the same
 // run, and the same prompts and losses in generate and eval. With FULL=1, the forms have every allowed pair of values.
@@ -85,7 +91,7 @@ func newFormUser(t *testing.T, form jobChoice, bases *twinBases) formUser {
 	if form.images() {
 		family = "qwen3_vl"
 	}
-	return formUser{newTinyJob(t, formJob(family), bases), form}
+	return formUser{tinyJob: newTinyJob(t, formJob(family), bases), form: form}
 }
 
 func formJob(family string) jobChoice {
@@ -95,7 +101,8 @@ func formJob(family string) jobChoice {
 // formUser has examples in one form.
 type formUser struct {
 	*tinyJob
-	form jobChoice
+	form       jobChoice
+	isTestFile bool // the rows are for generate and eval
 }
 
 // formResult is what does not depend on the form.
@@ -104,6 +111,7 @@ type formResult struct {
 	Losses             []float64
 	HeldOut, Generated []string // prompts with their answers
 	Evaluated          float64
+	HeldOutLoss        float64 // after the data's folder has gained a file
 }
 
 type formRow = map[string]any
@@ -116,13 +124,14 @@ func (u formUser) use() (result formResult) {
 		trainedRows = 56
 	}
 	path := u.saveDataset(u.rows(0, trainedRows))
-	if u.form.is("place", "s3") {
-		path = u.serveAsBucket() + path
+	if u.form.onS3() {
+		path = strings.Replace(u.serveAsBucket(), "s3", u.form["place"], 1) + path
 	}
 	u.configure(path)
 	if u.form.is("place", "upload") {
 		u.keepOnlyUploads()
 	}
+	u.isTestFile = true
 	fresh := u.save("new", u.rows(trainedRows, trainedRows+newRows))
 	keys := map[string]string{
 		"run.name": "job", "scaling.threads": "1", "data.holdout": "0.4", "train.steps": "2", "train.lr": "1e-5", "train.export": "f32",
@@ -149,6 +158,10 @@ func (u formUser) use() (result formResult) {
 	if !u.form.grpo() {
 		result.Evaluated = gjson.Get(u.mustRun("eval", "runs/job/model", fresh, "--json", "--threads=1"), "bits_per_byte").Float()
 	}
+	if !u.form.grpo() && len(result.HeldOut) > 0 {
+		u.save("set/added", u.rows(80, 90))
+		result.HeldOutLoss = gjson.Get(u.mustRun("eval", "runs/job", "--held-out", "--json", "--threads=1"), "bits_per_byte").Float()
+	}
 	return result
 }
 
@@ -168,8 +181,13 @@ func (u formUser) configure(path string) {
 	if u.form.is("image files", "percent") && !u.form.is("layout", "clean") {
 		set("coordinates", "percent")
 	}
-	if u.form.images() && u.form.is("place", "s3") {
+	if u.form.images() && u.form.onS3() {
 		set("root", "s3://bucket/")
+		if u.form.is("images", "urls") {
+			set("strip_prefix", "s3://bucket/")
+		}
+	} else if u.form.is("images", "singular") {
+		set("column", "images")
 	}
 	u.write("run.yaml", fmt.Sprintf("{model: %s, data: {path: [%q], empty_answers: %s, images: {%s}}, train: {%s}}",
 		u.model, path, empty, strings.Join(images, ", "), objective[u.form["kind"]]))
@@ -344,6 +362,8 @@ func (u formUser) row(n int, prompt string) formRow {
 	switch u.form["layout"] {
 	case "prompts":
 		row["prompt"] = prompt
+	case "queries":
+		row["context"] = prompt
 	case "alpaca":
 		row["instruction"], row["input"] = prompt, ""
 	case "sharegpt":
@@ -361,15 +381,13 @@ func (u formUser) question(n int, prompt string, row formRow) formRow {
 		return message
 	}
 	switch image := u.imageOf(n); {
-	case u.form.is("images", "frames", "ids"):
+	case u.form.is("images", "frames"):
 		var frames []string
-		clip := fmt.Sprint("clip", n)
-		parent := map[string]string{"ids": "videos"}[u.form["images"]]
 		for i, second := range []string{"0.25", "0.5", "1", "10"} {
-			frames = append(frames, filepath.Join(parent, clip, second+".png"))
+			frames = append(frames, fmt.Sprintf("clip%d/%s.png", n, second))
 			u.write(frames[i], u.read(u.image(n+i)))
 		}
-		row["videos"], message["content"] = []string{clip}, "<video>"+prompt
+		row["videos"], message["content"] = []string{filepath.Dir(frames[0])}, "<video>"+prompt
 		if u.form.is("layout", "clean") {
 			row["videos"] = [][]string{frames}
 		}
@@ -379,6 +397,15 @@ func (u formUser) question(n int, prompt string, row formRow) formRow {
 		row["image_1"], row["image_2"], message["content"] = image, u.image(200+n%copiedImages), "<image><image>"+prompt
 	case u.form.is("layout", "clean"), u.form.is("images", "column"):
 		row["images"], message["content"] = []string{image}, "<image>"+prompt
+	case u.form.is("images", "ids"):
+		u.write(fmt.Sprint("images/id", image), u.read(image))
+		row["images"], message["content"] = []string{fmt.Sprint("id", n)}, "<image>"+prompt
+	case u.form.is("images", "singular") && u.isTestFile:
+		row["image"], message["content"] = image, "<image>"+prompt
+	case u.form.is("images", "singular"):
+		row["images"], message["content"] = []string{image}, "<image>"+prompt
+	case u.form.is("images", "urls") && !u.isTestFile:
+		row["images"], message["content"] = []string{"s3://bucket/" + image}, "<image>"+prompt
 	case u.form.is("images", "turn"):
 		message["images"] = []string{image}
 	case u.form.is("images", "html"):
