@@ -236,9 +236,6 @@ func (s *Set) Try(ctx context.Context, group ...Completion) error {
 		}
 		return exit.User(fmt.Errorf("%s: in a trial call before training, %w", key, err))
 	}
-	for i := range s.specs {
-		s.probeThinkTag(ctx, &s.specs[i], group[0])
-	}
 	return nil
 }
 

@@ -16,18 +16,15 @@ def trl(completions, **_): return [bool(FORMAT.match(c[0]["content"])) for c in 
 def verl(solution_str, **_): return bool(FORMAT.match(solution_str))
 `, "own.py": `from r import FORMAT
 def f(completions, **_): return [bool(FORMAT.match("<think>" + c[0]["content"])) for c in completions]
-`, "outer.py": "from own import f\n", "hidden.py": `from r import FORMAT
-def f(completions, **_): return [bool(FORMAT.match("<{}>{}".format("think", c[0]["content"]))) for c in completions]
-`, "beside.py": "from own import f\nfrom r import trl\n"})
-	s := open(t, Options{}, "r.py:trl", "r.py:verl", "own.py:f", "outer.py:f", "hidden.py:f", "beside.py:trl")
+`, "outer.py": "from own import f\n"})
+	s := open(t, Options{}, "r.py:trl", "r.py:verl", "own.py:f", "outer.py:f")
 	var batch []Completion
 	for _, c := range [][2]string{{"Sum?", "hm</think>7"}, {"Sum?", "hm"}, {"Sum? <think>", "hm</think>7"}} {
 		one := Completion{Prompt: `[{"role": "user", "content": "` + c[0] + `"}]`, Rendered: "Sum? <think>\n", Text: c[1], Transcript: c[1]}
 		one.ThinkTag = one.TagFromTemplate()
 		batch = append(batch, one)
 	}
-	check(t, s.Try(t.Context(), batch[0]))
-	if got, want := scoresOf(t, s, 0, batch), "[[1 0 0] [1 0 0] [1 0 1] [1 0 1] [1 0 1] [1 0 0]]"; got != want {
+	if got, want := scoresOf(t, s, 0, batch), "[[1 0 0] [1 0 0] [1 0 1] [1 0 1]]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
