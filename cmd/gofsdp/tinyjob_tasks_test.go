@@ -112,7 +112,7 @@ func TestDrawnCopiesAreNotScored(t *testing.T) {
 		isCopied := !form.is("rows", "templates")
 		if !isCopied {
 			filled := func(n, item int) formRow {
-				return u.row(n%5, fmt.Sprintf("a%d b%[1]d c%[1]d d%[1]d about item%d", n%5, item))
+				return u.row(n%5, fmt.Sprintf("a%d b%[1]d c%[1]d d%[1]d about item %d", n%5, item))
 			}
 			for n := range originals {
 				originals[n], copies[n] = filled(n, n/5), filled(n, (n/5+12)%20+n/80*20)

@@ -34,9 +34,12 @@ const (
 	// likelyGap suffices once the dataset is known to be augmented.
 	likelyGap = 0.3
 
-	// Rows that fill a few templates are no copies, and have no gap. Those with over backgroundRank rows each have none anyway.
+	// Rows that fill a few templates are no copies. A template with over backgroundRank rows leaves no gap anyway.
 	maxTemplates, minTemplateRows = 50, 4
 )
+
+// numberBit is set in the hash of a word that has only digits.
+const numberBit = 1
 
 // Row is what identifies a copy. The zero value matches no row.
 type Row struct {
@@ -52,15 +55,20 @@ func NewRow(request, answer string) Row {
 	}
 	const offset, prime = 2166136261, 16777619 // of FNV-1a
 	var words []uint32
-	hash := uint32(offset)
+	hash, isNumber := uint32(offset), true
 	for _, r := range request + " " {
 		inWord := unicode.IsLetter(r) || unicode.IsNumber(r) || unicode.IsMark(r)
 		if inWord {
 			hash = (hash ^ uint32(unicode.ToLower(r))) * prime
+			isNumber = isNumber && unicode.IsDigit(r)
 		}
 		if hash != offset && (!inWord || r >= utf8.RuneSelf && unicode.In(r, unicode.Han, unicode.Hiragana, unicode.Katakana)) {
+			hash &^= numberBit
+			if isNumber {
+				hash |= numberBit
+			}
 			words = append(words, hash)
-			hash = offset
+			hash, isNumber = offset, true
 		}
 	}
 	slices.Sort(words)
@@ -141,7 +149,7 @@ func (s search) copies(rows []Row, indices []int) (copies []int) {
 }
 
 // countClearCopies returns 0 unless the nearest rows give the answers away. Questions about one passage, and
-// minimal pairs, are also close to a few rows, but those have other answers.
+// minimal pairs, are also close to a few rows, but those have other answers. It also returns 0 if most of the rows fill templates.
 func (s search) countClearCopies(rows []Row, sample []int) (n int) {
 	const minEvidence = 3
 	counts := map[uint32]int{}
@@ -149,26 +157,31 @@ func (s search) countClearCopies(rows []Row, sample []int) (n int) {
 		counts[answer]++
 	}
 	var otherAnswers, byChance float64
+	filled := 0
 	for i, m := range s.findAll(rows, sample) {
 		if m.gap < clearGap {
 			continue
 		}
 		n++
+		if m.fillsTemplate {
+			filled++
+		}
 		answer := rows[sample[i]].answer
 		byChance += 1 - float64(counts[answer])/float64(len(s.answers))
 		if !slices.Contains(s.answers[m.nearest], answer) {
 			otherAnswers++
 		}
 	}
-	if byChance < minEvidence || 4*otherAnswers > byChance {
+	if byChance < minEvidence || 4*otherAnswers > byChance || 2*filled > n {
 		return 0
 	}
 	return n
 }
 
 type match struct {
-	nearest int32
-	gap     float64
+	nearest       int32
+	gap           float64
+	fillsTemplate bool
 }
 
 func (s search) findAll(rows []Row, indices []int) []match {
@@ -238,9 +251,7 @@ func (s *wordIndex) find(r Row) (m match) {
 	m.gap = top[0].similarity - top[len(top)-1].similarity
 	// The last row of a template must be near too, since unrelated rows also have words of their own.
 	group := top[:min(max(len(s.rows)/maxTemplates, minTemplateRows), len(top))]
-	if top[0].similarity-group[len(group)-1].similarity < m.gap/2 && s.shareTemplate(r, group) {
-		m.gap = 0
-	}
+	m.fillsTemplate = top[0].similarity-group[len(group)-1].similarity < m.gap/2 && s.shareTemplate(r, group)
 	return m
 }
 
@@ -255,7 +266,11 @@ func (n neighbor) isNearer(other neighbor) bool {
 
 // shareTemplate reports whether r and its neighbors are one sentence with different values filled in: each word is in all of them or
 // in at most half, and each row has a word of the second kind. An augmenter changes other words in each copy.
+// The values must be numbers or trained words, unlike typos and most synonyms.
 func (s *wordIndex) shareTemplate(r Row, neighbors []neighbor) bool {
+	if slices.ContainsFunc(r.words, func(word uint32) bool { return word&numberBit == 0 && s.postings[word] == nil }) {
+		return false
+	}
 	rows := []Row{r}
 	for _, n := range neighbors {
 		rows = append(rows, s.rows[n.row])

@@ -8,7 +8,7 @@ import (
 )
 
 func TestFilledTemplatesAreNoCopies(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 2))
+	var random *rand.Rand
 	oneValue := func(words []int, n int) string { return fmt.Sprint(words, " item", n) }
 	augment := func(words []int, _ int) string {
 		words = slices.Clone(words)
@@ -23,10 +23,13 @@ func TestFilledTemplatesAreNoCopies(t *testing.T) {
 		"few templates":  {6, oneValue, false},
 		"more templates": {40, oneValue, false},
 		"two values":     {10, func(words []int, n int) string { return fmt.Sprint(oneValue(words, n), " on day", random.IntN(30)) }, false},
+		"numbers":        {6, func(words []int, _ int) string { return fmt.Sprint(words, 1000+random.IntN(1e6)) }, false},
+		"one typo":       {20, func(words []int, _ int) string { return fmt.Sprint(words, " typo", random.IntN(1e6)) }, true},
 		"few originals":  {6, augment, true},
 		"many originals": {200, augment, true},
 		"added words":    {200, oneValue, true},
 	} {
+		random = rand.New(rand.NewPCG(1, 2))
 		var index Index
 		var evaluated []Row
 		for i := range c.sentences {
