@@ -219,7 +219,9 @@ func TestMatchByNumberKeepsCodes(t *testing.T) {
 }
 
 func TestFewVersionsAreCertainlyCodes(t *testing.T) {
-	for answers, want := range map[string]bool{"3.1 3.10 2.7": true, "0.1 0.10 0.25": false, "3.1 3.10 12.5 7.25": false} {
+	for answers, want := range map[string]bool{
+		"3.1 3.10 2.7": true, "3.9 3.10 3.11": true, "0.1 0.10 0.2": false, "3.1 3.10 12.5 7.2": false, "1.5 1.20 1.25": false,
+	} {
 		var d CodeDetector
 		for answer := range strings.FieldsSeq(answers) {
 			d.Add(answer)

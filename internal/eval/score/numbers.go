@@ -136,6 +136,7 @@ type CodeDetector struct {
 	written                  map[string]string // decimals, by their text without trailing zeros
 	wholeParts               map[string]int    // of the decimals
 	commonestWhole           int               // the highest of those counts, apart from that of 0
+	largestFraction          int               // as an integer, such as 25 for 1.25
 	ambiguous                bool
 	zeroPadded, shortest     int // the most digits of a fraction that ends with 0, and the fewest of any
 }
@@ -159,6 +160,8 @@ func (d *CodeDetector) Add(text string) {
 	if d.written == nil {
 		d.written, d.wholeParts = map[string]string{}, map[string]int{}
 	}
+	minor, _ := strconv.Atoi(fraction) // out of range if it overflows
+	d.largestFraction = max(d.largestFraction, minor)
 	if whole != "0" {
 		d.wholeParts[strings.Clone(whole)]++
 		d.commonestWhole = max(d.commonestWhole, d.wholeParts[whole])
@@ -178,9 +181,10 @@ func (d *CodeDetector) Found() bool {
 
 // Certain is the part of Found that the results of calculations do not meet: a tenth of the answers can only be hexadecimal, or most
 // are versions. Those are decimals whose trailing zeros do not pad them to one width, as with 3.9 and 3.10. They repeat, or else they
-// share a major version and two differ only in trailing zeros.
+// share a major version and have small minor ones.
 func (d *CodeDetector) Certain() bool {
+	const maxMinor = 24 // below the 25 of a quarter
 	hasMixedWidths := 2*d.decimals > d.answers && d.zeroPadded > d.shortest
 	repeat, shareMajor := 4*len(d.written) <= d.decimals, 2*d.commonestWhole > d.answers
-	return 10*d.hexadecimals > d.answers || hasMixedWidths && (repeat || d.ambiguous && shareMajor)
+	return 10*d.hexadecimals > d.answers || hasMixedWidths && (repeat || shareMajor && d.largestFraction <= maxMinor)
 }
