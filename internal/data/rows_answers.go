@@ -35,7 +35,7 @@ func (s Settings) CountAnswers(ctx context.Context) AnswerCounts {
 				return errStop
 			}
 			if d = d.asChat(); d.Kind != rowdecode.PlainText && d.firstAnswer() != "" {
-				counts.byHash[crc32.ChecksumIEEE([]byte(strings.TrimSpace(d.firstAnswer())))]++
+				counts.byHash[crc32.ChecksumIEEE([]byte(strings.ToLower(strings.TrimSpace(d.firstAnswer()))))]++
 				counts.Rows++
 			}
 			return nil
@@ -44,11 +44,11 @@ func (s Settings) CountAnswers(ctx context.Context) AnswerCounts {
 	return counts
 }
 
-// ShareIn returns the share of the rows whose answer other has too, or 0 without rows.
-func (a AnswerCounts) ShareIn(other AnswerCounts) float64 {
+// ShareIn returns the share of the rows whose answer is in other and not in except, or 0 without rows.
+func (a AnswerCounts) ShareIn(other, except AnswerCounts) float64 {
 	found := 0
 	for answer, n := range a.byHash {
-		if other.byHash[answer] > 0 {
+		if other.byHash[answer] > 0 && except.byHash[answer] == 0 {
 			found += n
 		}
 	}

@@ -17,6 +17,9 @@ type earlierReading struct {
 	template rowdecode.Template // without the instruction
 	// otherTask says that a supervised stage has followed, whose prompts are for other rows. DPO and GRPO go on with their base's task.
 	otherTask bool
+	byAnswers bool // the later stages can read the rows too
+	// isMixed says that only some rows are of the stage's task, or that their answers suit a later task too. Only stage is then set.
+	isMixed bool
 }
 
 // previousStage returns the model from which the run of m started. Its Run is nil if that is not known.
@@ -51,10 +54,8 @@ func (m Model) readingFor(ctx context.Context, rows data.Settings, run config.Co
 	if m.Run == nil {
 		return earlierReading{}
 	}
-	if stage := m.stageWithAnswers(ctx, rows, run); stage.Run != nil {
-		return earlierReading{stage, withoutInstruction(stage.Run.Data.Template), true}
-	} else if len(run.Data.Sources) > 0 {
-		return earlierReading{}
+	if r := m.readingByAnswers(ctx, rows, run); r.stage.Run != nil || len(run.Data.Sources) > 0 {
+		return r
 	}
 	d := readDatasets(ctx, config.Config{Data: rows})[0]
 	canRead := func(t rowdecode.Template) bool {
@@ -70,37 +71,10 @@ func (m Model) readingFor(ctx context.Context, rows data.Settings, run config.Co
 			if !otherTask && t.Prompt != "" && d.hasColumns(run.Data.Template.Prompt) {
 				t.Prompt = run.Data.Template.Prompt
 			}
-			return earlierReading{m, t, otherTask}
+			return earlierReading{stage: m, template: t, otherTask: otherTask}
 		}
 		otherTask = otherTask || m.Run.Train.Supervised()
 		m = m.previousStage(ctx)
 	}
 	return earlierReading{}
-}
-
-// stageWithAnswers returns the latest stage of m that has trained nearly all answers of the rows, if a later supervised stage, or run,
-// which starts from m, has none of them, or has other labels. That tells two tasks with the same columns apart.
-func (m Model) stageWithAnswers(ctx context.Context, rows data.Settings, run config.Config) Model {
-	const nearlyAll = 0.9
-	compare := func(stage data.Settings) (own, trained data.AnswerCounts) {
-		return stage.ReadingOf(ctx, rows.Path, rows.Format, false).Settings.CountAnswers(ctx), stage.CountAnswers(ctx)
-	}
-	isOtherTask := false
-	for stages := 0; stages < maxStages && m.Run != nil; stages++ {
-		if !isOtherTask {
-			own, trained := compare(run.Data)
-			share := own.ShareIn(trained)
-			isOtherTask = run.Train.Supervised() // DPO and GRPO go on with the task of m
-			if share > 0.5 || isOtherTask && (own.Rows == 0 || trained.Rows == 0 || share > 0 && !trained.AreLabels()) {
-				break
-			}
-		}
-		if isOtherTask && m.Run.Train.Supervised() {
-			if own, trained := compare(m.Run.Data); own.ShareIn(trained) >= nearlyAll {
-				return m
-			}
-		}
-		run, m = *m.Run, m.previousStage(ctx)
-	}
-	return Model{}
 }

@@ -78,7 +78,9 @@ func TestAnswersTellTasksWithTheSameColumnsApart(t *testing.T) {
 	}
 	for _, c := range []struct{ first, second, test, want string }{
 		{"buy sell", "calm calm sad sad", "buy sell", "First."},
-		{"buy sell other", "calm calm other other", "buy sell other", "First."},
+		{"buy sell", "calm calm sad sad", "Buy Sell hold", "First."},
+		{"0 0 1 1 2 2", "0 0 1 1", "0 1 2", ""},
+		{"buy buy sell sell", "calm calm sad sad", "buy calm sad", ""},
 		{"buy sell", "prose text", "sell", "First."},
 		{"buy sell", "calm calm sad sad", "calm sad", "Second."},
 		{"yes no", "yes yes no no", "yes no", "Second."},
@@ -91,8 +93,11 @@ func TestAnswersTellTasksWithTheSameColumnsApart(t *testing.T) {
 			"second/config.yaml": "{model: first/model, data: {path: [b.jsonl], system: Second.}}",
 			"a.jsonl":            rows(c.first), "b.jsonl": rows(c.second), "test.jsonl": rows(c.test),
 		})
-		if in, err := followTask(t, "second/", []string{"test.jsonl"}); err != nil || in.Rows.System != c.want {
+		if in, err := followTask(t, "second/", []string{"test.jsonl"}); (err != nil) != (c.want == "") || in.Rows.System != c.want {
 			t.Errorf("%+v: got the system prompt %q and error %v", c, in.Rows.System, err)
+		}
+		if in, err := followTask(t, "second/", []string{"test.jsonl"}, SystemKey+"=Own."); err != nil || in.Rows.System != "Own." {
+			t.Errorf("%+v: with a flag: got the system prompt %q and error %v", c, in.Rows.System, err)
 		}
 		var m Model
 		m.readRunIn(t.Context(), "first/", "model", 1)
@@ -101,8 +106,30 @@ func TestAnswersTellTasksWithTheSameColumnsApart(t *testing.T) {
 		for _, s := range []string{"data.path=[b.jsonl]", "data.system=Second.", "train.task.path=[test.jsonl]"} {
 			b.Set(s)
 		}
-		if _, err := m.Inherit(t.Context(), cfg, []string{taskPromptKey, taskAnswerKey}); (err != nil) != (c.want == "First.") {
+		if _, err := m.Inherit(t.Context(), cfg, []string{taskPromptKey, taskAnswerKey}); (err != nil) != (c.want != "Second.") {
 			t.Errorf("%+v: as the second stage's task: error = %v", c, err)
+		}
+	}
+}
+
+func TestStageKeepsAnEarlierTasksPromptFromItsOwnRows(t *testing.T) {
+	const template = `template: {prompt: "%s: {{ text }}", completion: "{{ label }}"}`
+	writeFiles(t, map[string]string{
+		"first/config.yaml": "data: {path: [a.jsonl], " + fmt.Sprintf(template, "Intent") + "}",
+		"a.jsonl":           `{"text": "Hi", "label": "greet"}`, "b.jsonl": `{"text": "Ha", "label": "calm"}`,
+	})
+	var m Model
+	m.readRunIn(t.Context(), "first/", "model", 1)
+	for word, isRejected := range map[string]bool{"Mood": true, "Intent": false} {
+		var cfg config.Config
+		b := config.Bind(&cfg)
+		b.Set("data.path=[b.jsonl]")
+		b.Set("train.task.path=[a.jsonl]")
+		b.Set(PromptKey + "=" + word + ": {{ text }}")
+		b.Set(completionKey + "={{ label }}")
+		stage, err := m.Inherit(t.Context(), cfg, []string{taskPromptKey, taskAnswerKey})
+		if stage.Values[taskPromptKey] != "" || (err != nil) != isRejected {
+			t.Errorf("%s: got %v and error %v", word, stage.Values, err)
 		}
 	}
 }
@@ -128,6 +155,8 @@ func TestStageRejectsASecondInstruction(t *testing.T) {
 	for row, rejected := range map[string]bool{
 		`{"instruction": "Name the mood of this text.", "input": "Row N", "output": "calm"}`: true,
 		`{"prompt": "Name the mood of this text: Row N", "completion": "calm"}`:              true,
+		`{"prompt": "Is this text ironic? Row N", "completion": "no"}`:                       true,
+		`{"prompt": "请判断这句话的情绪：Row N", "completion": "calm"}`:                                true,
 		`{"prompt": "Subject: Row N", "completion": "greet"}`:                                false,
 		`{"instruction": "Row N", "output": "greet"}`:                                        false,
 		`{"prompt": "Intent: of the following text\nRow N", "completion": "greet"}`:          false,

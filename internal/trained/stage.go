@@ -87,10 +87,9 @@ func (m Model) inheritTask(ctx context.Context, s *Stage, cfg config.Config) err
 	earlier := m.readingFor(ctx, rows, cfg)
 	t := earlier.template
 	stage := earlier.stage
-	if t.Prompt == "" || t.Completion == "" || t.Each != "" {
-		differs := func(own, set, shared string) bool { return own != set && own != shared } // the rows may have the shared text
-		if earlier.otherTask && (differs(cfg.Data.System, stage.Run.Data.System, stage.System) ||
-			differs(cfg.Data.Instruction, stage.Run.Data.Instruction, stage.Instruction.String())) {
+	// The task's templates would also serve the stage's own rows, if those have the same columns.
+	if earlier.byAnswers || t.Prompt == "" || t.Completion == "" || t.Each != "" {
+		if earlier.isMixed || earlier.otherTask && stage.hasOtherWording(cfg.Data) {
 			return otherPromptsError(stage)
 		}
 		return nil
@@ -112,7 +111,7 @@ func (m Model) inheritTask(ctx context.Context, s *Stage, cfg config.Config) err
 }
 
 func otherPromptsError(stage Model) error {
-	return fmt.Errorf("train.task.path: the rows are those of the stage in %s, which had another system prompt or instruction%s",
+	return fmt.Errorf("train.task.path: the rows seem to be those of the stage in %s, which had another system prompt or instruction%s",
 		stage.ConfigFile, text.Remedies("score them after the run with gofsdp eval --task, which prompts them as that stage did",
 			"to score them with this stage's prompts, set "+taskPromptKey+" and "+taskAnswerKey))
 }

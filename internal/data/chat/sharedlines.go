@@ -3,6 +3,8 @@ package chat
 import (
 	"slices"
 	"strings"
+
+	"github.com/gofsdp/gofsdp/internal/base/lazyregexp"
 )
 
 const (
@@ -48,19 +50,21 @@ func SharedLines(messages []string) (before, after string) {
 	return before, after
 }
 
-// SharedLabel returns the text up to a colon with which nearly all of the distinct messages begin their first line, or "".
+var firstPhrase = lazyregexp.New(`^[^\n]*?([:?.] |[：？。])`)
+
+// SharedLabel returns the sentence, or the text up to a colon, with which nearly all of the distinct messages begin, or "".
 // It is as long as an instruction, unlike "Question:".
 func SharedLabel(messages []string) string {
 	messages = slices.Compact(slices.Sorted(slices.Values(messages)))
 	counts := map[string]int{}
 	for _, m := range messages {
-		label, _, found := strings.Cut(strings.TrimSpace(m), ": ")
-		if !found || len(label) < minInstructionBytes || strings.Contains(label, "\n") {
+		label := strings.TrimSpace(firstPhrase.FindString(strings.TrimSpace(m)))
+		if len(label) < minInstructionBytes {
 			continue
 		}
 		counts[label]++
 		if counts[label] >= minSharingMessages && float64(counts[label]) >= sharedShare*float64(len(messages)) {
-			return label + ":"
+			return label
 		}
 	}
 	return ""
