@@ -36,6 +36,7 @@ func TestRunStopsIfARewardGetsAnIndexForALetter(t *testing.T) {
 		wantError(t, err, exit.Usage, `the expected reply is "B", but the Python code gets 1 from "answer"`)
 	}
 	mustTrain(t, configure(use("length")))
+	mustTrain(t, configure(use("verl"), "data.allow=template_mismatch"))
 	mustTrain(t, configure(use("trl"), "data.template.completion={{ answer }}"))
 	mustTrain(t, configure(use("trl"), "data.template.completion={{ key | letter(choices, 'label') }}"))
 }

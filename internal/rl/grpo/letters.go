@@ -11,14 +11,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
-	"github.com/gofsdp/gofsdp/internal/rl/reward"
 )
 
 // checkLetters rejects opened code that gets an option's text or index where the templates expect its letter.
 func (g *Grader) checkLetters(prompts []*data.Prompt) error {
-	remedies := []string{"store the letters in that column, if the code compares replies with it"}
-	if !g.uses(reward.Answer) {
-		remedies = append(remedies, "remove the filter letter(…) from data.template.completion, if the code converts the value or ignores it")
+	if g.Data.Allows(data.AllowTemplateMismatch) {
+		return nil
 	}
 	for _, dataset := range g.Data.Datasets() {
 		templates, _ := rowdecode.Options{Template: dataset.Template}.CompileTemplates() // the rows have been read with them
@@ -30,7 +28,9 @@ func (g *Grader) checkLetters(prompts []*data.Prompt) error {
 		for _, p := range prompts {
 			if v := columns.Get(gjson.Parse(p.Row), path); v.Exists() && strings.TrimSpace(v.String()) != strings.TrimSpace(p.Answer) {
 				return fmt.Errorf("%s: the expected reply is %.40q, but the Python code gets %.40s from %.40q%s",
-					p.Where, p.Answer, text.Safef("%s", v.Raw), path, text.Remedies(remedies...))
+					p.Where, p.Answer, text.Safef("%s", v.Raw), path, text.Remedies(
+						"store the letters in that column, if the code compares replies with it",
+						"add "+data.AllowTemplateMismatch+" to data.allow, if the code converts the value or ignores it"))
 			}
 		}
 	}
