@@ -96,8 +96,8 @@ func (h *rowHints) addCopy(name string) {
 	}
 }
 
-// expectsMedia reports whether a user's message has a field of images, or begins or ends with a tag. A tag
-// elsewhere may be a word, as in a question about HTML.
+// expectsMedia reports whether a user's message has a field of images, or a tag at an end or at the start of a line, as after an
+// instruction. A tag elsewhere may be a word, as in a question about HTML, and one that is closed is XML.
 func expectsMedia(m chat.Message) bool {
 	content := strings.TrimSpace(m.Content)
 	isAtEdge := func(tag string) bool { return strings.HasPrefix(content, tag) || strings.HasSuffix(content, tag) }
@@ -106,7 +106,10 @@ func expectsMedia(m chat.Message) bool {
 	if strings.Contains(content, "<img ") {
 		element = imageref.HTMLImage.FindString(content)
 	}
-	return m.Role == chat.User && (chat.EdgeTag(content) != "" || element != "" && isAtEdge(element) ||
+	hasTag := func(tag string) bool {
+		return (isAtEdge(tag) || strings.Contains(content, "\n"+tag)) && !strings.Contains(content, "</"+tag[1:])
+	}
+	return m.Role == chat.User && (hasTag(chat.ImageTag) || hasTag(chat.VideoTag) || element != "" && isAtEdge(element) ||
 		slices.ContainsFunc(m.Extra, hasImages))
 }
 

@@ -144,6 +144,7 @@ func TestHistoryFindsRewordedRows(t *testing.T) {
 		"removed instruction":  {chats(`Label "#".`, "A"), chats("#", "A"), 20},
 		"other instruction":    {chats("Label this: #", "A"), chats("Which class?\n\n#\nReply:", "A"), 20},
 		"added JSON":           {chats("# \"É\"\nso", "A"), chats(`{"text": "# \"\u00c9\"\nso"}`, "A"), 20},
+		"escaped first letter": {chats("é#", "A"), chats(`{"text": "\u00e9#"}`, "A"), 20},
 		"removed JSON":         {chats(`{"text": "# \u0026 so", "lang": "en"}`, "A"), chats("# & so", "A"), 20},
 		"later turn":           {chats("%", "B", "#", "A"), chats("#", "A"), 20},
 		"other task":           {chats("Label this: #", "A"), chats("Translate: #", "Z"), 20},

@@ -54,7 +54,8 @@ func findFrames(requests []string) frames {
 	f := frames{[]string{""}, []string{""}}
 	for _, start := range sharedStarts(starts) {
 		lines := start[:bytes.LastIndexByte(start, '\n')+1]
-		f.before = append(f.before, strings.TrimRightFunc(string(start), isInWord), string(lines))
+		words := strings.TrimSuffix(strings.TrimRightFunc(string(start), isInWord), `\`) // which begins an escape
+		f.before = append(f.before, words, string(lines))
 	}
 	for _, end := range sharedStarts(ends) {
 		slices.Reverse(end)

@@ -42,6 +42,9 @@ func segmentColumn(cells chat.Columns, isRead func(column string) bool, d *docum
 			continue
 		}
 		name, value, parsed := strings.Join(chat.NameWords(c.Name), " "), c.Value.String(), columns.Parse(c.Value)
+		if tuple, ok := strings.CutPrefix(c.Value.Str, "("); ok { // as pandas writes one
+			parsed = gjson.Parse("[" + strings.TrimSuffix(tuple, ")") + "]")
+		}
 		isTime := timeName.MatchString(name) && len(value) <= maxTimeBytes
 		isSpan := spanName.MatchString(name) && (parsed.IsArray() || parsed.IsObject())
 		if !isTime && !isSpan {
