@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"maps"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -72,6 +73,13 @@ func TestDrawnTasksKeepTheirPrompts(t *testing.T) {
 					t.Errorf("eval does not ask for %s:\n%s", key, printed)
 				}
 				flags = append(flags, "--set="+key+"="+value)
+			} else if form.is("columns", "same") && i == 0 { // they print the flags
+				_, printed, _ := u.output([]string{"eval", model, tests[i], "--task"})
+				_, advice, _ := strings.Cut(printed, "for the earlier task, pass ")
+				advice, _, _ = strings.Cut(advice, "\n")
+				words, err := exec.Command("sh", "-c", `printf '%s\0' `+advice).Output()
+				mustSucceed(t, err)
+				flags = append(flags, strings.Split(strings.TrimSuffix(string(words), "\x00"), "\x00")...)
 			}
 			u.mustRun(append([]string{"eval", model, tests[i], "--task", "--max-new-tokens=1", "--replies=" + task + ".out"}, flags...)...)
 			first, _, _ := strings.Cut(u.read(task+".out"), "\n")

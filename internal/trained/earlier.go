@@ -11,15 +11,12 @@ import (
 	"github.com/gofsdp/gofsdp/internal/storage/store"
 )
 
-// earlierReading is how an earlier stage reads rows that are not of a later one's task. It is zero if none does.
+// earlierReading is how an earlier stage reads rows whose answers a later one cannot find. It is zero if none does.
 type earlierReading struct {
 	stage    Model
 	template rowdecode.Template // without the instruction
 	// otherTask says that a supervised stage has followed, whose prompts are for other rows. DPO and GRPO go on with their base's task.
 	otherTask bool
-	byAnswers bool // the later stages can read the rows too
-	// isMixed says that only some rows are of the stage's task, or that their answers suit a later task too. Only stage is then set.
-	isMixed bool
 }
 
 // previousStage returns the model from which the run of m started. Its Run is nil if that is not known.
@@ -48,14 +45,11 @@ func (m Model) Datasets(ctx context.Context) (all []data.Settings) {
 	return all
 }
 
-// readingFor finds the latest stage of m that can read the rows, if run, which starts from m, cannot find their answers,
-// or has other ones. A first stage's test file lacks the pairs of a DPO stage.
+// readingFor finds the latest stage of m that can read the rows, if run, which starts from m, cannot find their answers.
+// A first stage's test file lacks the pairs of a DPO stage.
 func (m Model) readingFor(ctx context.Context, rows data.Settings, run config.Config) earlierReading {
-	if m.Run == nil {
+	if m.Run == nil || len(run.Data.Sources) > 0 {
 		return earlierReading{}
-	}
-	if r := m.readingByAnswers(ctx, rows, run); r.stage.Run != nil || len(run.Data.Sources) > 0 {
-		return r
 	}
 	d := readDatasets(ctx, config.Config{Data: rows})[0]
 	canRead := func(t rowdecode.Template) bool {
@@ -71,7 +65,7 @@ func (m Model) readingFor(ctx context.Context, rows data.Settings, run config.Co
 			if !otherTask && t.Prompt != "" && d.hasColumns(run.Data.Template.Prompt) {
 				t.Prompt = run.Data.Template.Prompt
 			}
-			return earlierReading{stage: m, template: t, otherTask: otherTask}
+			return earlierReading{m, t, otherTask}
 		}
 		otherTask = otherTask || m.Run.Train.Supervised()
 		m = m.previousStage(ctx)

@@ -77,15 +77,15 @@ func TestAnswersTellTasksWithTheSameColumnsApart(t *testing.T) {
 		return content.String()
 	}
 	for _, c := range []struct{ first, second, test, want string }{
-		{"buy sell", "calm calm sad sad", "buy sell", "First."},
-		{"buy sell", "calm calm sad sad", "Buy Sell hold", "First."},
-		{"0 0 1 1 2 2", "0 0 1 1", "0 1 2", ""},
-		{"buy buy sell sell", "calm calm sad sad", "buy calm sad", ""},
-		{"buy sell", "prose text", "sell", "First."},
+		{"buy sell", "calm calm sad sad", "buy sell", ""},
+		{"buy sell", "calm calm sad sad", "Buy hold", ""},
+		{"0 1 2", "0 0 1 1", "0 1 2", ""},
+		{"buy sell", "calm calm sad sad", "buy calm sad", ""},
+		{"buy sell", "so-buy so-sell", "buy sell", "Second."},
 		{"buy sell", "calm calm sad sad", "calm sad", "Second."},
 		{"yes no", "yes yes no no", "yes no", "Second."},
 		{"1 2 3 4", "1 7 8", "1 2 3 4", "Second."},
-		{"buy sell", "calm sad", "new words", "Second."},
+		{"buy sell", "calm calm sad sad", "new words", "Second."},
 		{"buy sell", "", "buy sell", "Second."},
 	} {
 		writeFiles(t, map[string]string{
@@ -116,7 +116,8 @@ func TestStageKeepsAnEarlierTasksPromptFromItsOwnRows(t *testing.T) {
 	const template = `template: {prompt: "%s: {{ text }}", completion: "{{ label }}"}`
 	writeFiles(t, map[string]string{
 		"first/config.yaml": "data: {path: [a.jsonl], " + fmt.Sprintf(template, "Intent") + "}",
-		"a.jsonl":           `{"text": "Hi", "label": "greet"}`, "b.jsonl": `{"text": "Ha", "label": "calm"}`,
+		"a.jsonl":           `{"text": "Hi", "label": "greet"}`,
+		"b.jsonl":           strings.Repeat(`{"text": "Ha", "label": "calm"}`+"\n", 2),
 	})
 	var m Model
 	m.readRunIn(t.Context(), "first/", "model", 1)

@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/gofsdp/gofsdp/config"
-	"github.com/gofsdp/gofsdp/internal/base/text"
 	"github.com/gofsdp/gofsdp/internal/data"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/rowdecode"
@@ -28,17 +27,13 @@ func (in Input) followRun(ctx context.Context, run config.Config) (followed []st
 	if !isRunData && !isTask {
 		earlier = in.Trained.previousStage(ctx).readingFor(ctx, *rows, run)
 	}
-	if earlier.isMixed && !slices.ContainsFunc([]string{SystemKey, InstructionKey, PromptKey}, in.IsExplicit) {
-		stage := earlier.stage
-		return nil, "", fmt.Errorf("%s: some answers were trained only by the stage in %s, but other rows may be of a later stage, "+
-			"whose prompts differ; give one task's rows at a time, with its prompts%s", strings.Join(in.Args, ", "), stage.ConfigFile,
-			text.Remedies("for the earlier task, pass "+stage.promptFlags(), "for the last one, pass "+in.Trained.promptFlags()))
-	} else if earlier.isMixed {
-		earlier = earlierReading{}
-	}
 	if earlier.otherTask { // its prompts and its scoring belong to its templates
 		in.Trained = earlier.stage
 		return in.followRun(ctx, *earlier.stage.Run)
+	} else if !isRunData && !isTask {
+		if err := in.checkLabels(ctx, run); err != nil {
+			return nil, "", err
+		}
 	}
 	if !isTask && SameFiles(run.Data.Validation, in.Args) { // the data section reads it, and no source
 		run.Data.Path, run.Data.Sources = rows.Path, nil

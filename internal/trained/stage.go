@@ -87,11 +87,12 @@ func (m Model) inheritTask(ctx context.Context, s *Stage, cfg config.Config) err
 	earlier := m.readingFor(ctx, rows, cfg)
 	t := earlier.template
 	stage := earlier.stage
-	// The task's templates would also serve the stage's own rows, if those have the same columns.
-	if earlier.byAnswers || t.Prompt == "" || t.Completion == "" || t.Each != "" {
-		if earlier.isMixed || earlier.otherTask && stage.hasOtherWording(cfg.Data) {
-			return otherPromptsError(stage)
+	if !earlier.otherTask {
+		if other := m.stageWithLabels(ctx, rows, cfg); other.Run != nil {
+			return otherPromptsError(other)
 		}
+	}
+	if t.Prompt == "" || t.Completion == "" || t.Each != "" {
 		return nil
 	}
 	if earlier.otherTask {
@@ -112,7 +113,7 @@ func (m Model) inheritTask(ctx context.Context, s *Stage, cfg config.Config) err
 
 func otherPromptsError(stage Model) error {
 	return fmt.Errorf("train.task.path: the rows seem to be those of the stage in %s, which had another system prompt or instruction%s",
-		stage.ConfigFile, text.Remedies("score them after the run with gofsdp eval --task, which prompts them as that stage did",
+		stage.ConfigFile, text.Remedies("score them after the run with gofsdp eval --task, which can prompt them as that stage did",
 			"to score them with this stage's prompts, set "+taskPromptKey+" and "+taskAnswerKey))
 }
 
