@@ -38,5 +38,5 @@ func TestRunStopsIfARewardGetsAnIndexForALetter(t *testing.T) {
 	mustTrain(t, configure(use("length")))
 	mustTrain(t, configure(use("verl"), "data.allow=template_mismatch"))
 	mustTrain(t, configure(use("trl"), "data.template.completion={{ answer }}"))
-	mustTrain(t, configure(use("trl"), "data.template.completion={{ key | letter(choices, 'label') }}"))
+	mustTrain(t, configure(use("trl"), "data.template.completion=<a>{{ key | letter(choices, 'label') }}</a>"))
 }

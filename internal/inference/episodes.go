@@ -97,7 +97,7 @@ func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, e
 	}
 	return e.prepare(func(o *fsdp.Options, input *passInput, d *autoplan.Demand) (err error) {
 		input.agent = &e.agent
-		if err = e.loadRows(ctx, rows, input, o.Model); err != nil {
+		if err = e.loadRows(ctx, &rows, input, o.Model); err != nil {
 			return err
 		}
 		if err = e.chooseStarts(); err == nil && e.result != nil {
@@ -127,17 +127,18 @@ func (e *episodeRows) newPass(ctx context.Context, rows data.Settings) (*Pass, e
 	}, e.generate)
 }
 
-// loadRows reads the files of rows, or the prompts that the model's run has held out.
-func (e *episodeRows) loadRows(ctx context.Context, rows data.Settings, input *passInput, cfg model.Config) error {
+// loadRows reads the files of rows, or the prompts that the model's run has held out. It then sets rows to the run's.
+func (e *episodeRows) loadRows(ctx context.Context, rows *data.Settings, input *passInput, cfg model.Config) error {
 	add := func(row inputRow) error {
 		e.stops = row.WithStops(e.stops)
 		e.rows = append(e.rows, row)
 		return nil
 	}
 	if e.heldOut == nil {
-		return readRows(ctx, rows, e.task.Think, input, cfg, e.Log, add)
+		return readRows(ctx, *rows, e.task.Think, input, cfg, e.Log, add)
 	}
-	prompts, err := e.heldOut(input, cfg)
+	prompts, settings, err := e.heldOut(input, cfg)
+	*rows = settings
 	for i, p := range prompts {
 		err = cmp.Or(err, add(inputRow{Prompt: p, index: i}))
 	}

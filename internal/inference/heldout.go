@@ -46,14 +46,14 @@ func (j Job) prepareHeldOutRewards(ctx context.Context, in trained.Input, w trai
 	in.GRPO, in.Task = own, &w.Train.Task
 	in.FollowEpisodes()
 	in.Task.MaxNewTokens = cmp.Or(j.Config.Train.Task.MaxNewTokens, used.MaxCompletionLength)
-	j.Model.heldOut = func(input *passInput, cfg model.Config) ([]*data.Prompt, error) {
+	j.Model.heldOut = func(input *passInput, cfg model.Config) ([]*data.Prompt, data.Settings, error) {
 		d, err := openHeldOut(ctx, in, &w, input, cfg)
 		if err != nil {
-			return nil, err
+			return nil, w.Data, err
 		} else if len(d.Prompts.HeldOut) == 0 {
-			return nil, errors.New("--held-out: the run held out no row; name the files to evaluate")
+			return nil, w.Data, errors.New("--held-out: the run held out no row; name the files to evaluate")
 		}
-		return d.Prompts.HeldOut, nil
+		return d.Prompts.HeldOut, w.Data, nil
 	}
 	return j.prepareRewards(ctx, in, sendReply)
 }

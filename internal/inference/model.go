@@ -39,7 +39,8 @@ type Model struct {
 	GRPO grpo.Settings
 	Log  func(string, ...any)
 
-	heldOut func(*passInput, model.Config) ([]*data.Prompt, error) // if set, PrepareRewards scores these in place of files
+	// heldOut, if set, returns the prompts that PrepareRewards scores in place of files, and the settings that have read them.
+	heldOut func(*passInput, model.Config) ([]*data.Prompt, data.Settings, error)
 }
 
 // Prompt is the input of generation.

@@ -120,7 +120,7 @@ func (g *Grader) Open(ctx context.Context, rank int, run reward.Run, log func(st
 		return nil
 	}
 	all := slices.Concat(g.Prompts.Train, g.Prompts.HeldOut)
-	if err := g.CheckBytes(all); err != nil {
+	if err := g.CheckBytes(all); err != nil && !run.KeepsMessages { // an earlier release's run resumes
 		return exit.User(err)
 	}
 	options := g.CodeOptions(rank, log)

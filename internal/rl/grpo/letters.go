@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/tidwall/gjson"
 
@@ -26,7 +27,10 @@ func (g *Grader) checkLetters(prompts []*data.Prompt) error {
 			continue
 		}
 		for _, p := range prompts {
-			if v := columns.Get(gjson.Parse(p.Row), path); v.Exists() && strings.TrimSpace(v.String()) != strings.TrimSpace(p.Answer) {
+			v := columns.Get(gjson.Parse(p.Row), path)
+			cell := strings.TrimSpace(v.String())
+			isOwnLetter := len(cell) == 1 && unicode.IsUpper(rune(cell[0])) && strings.Contains(p.Answer, cell) // perhaps within tags
+			if v.Exists() && cell != strings.TrimSpace(p.Answer) && !isOwnLetter {
 				return fmt.Errorf("%s: the expected reply is %.40q, but the Python code gets %.40s from %.40q%s",
 					p.Where, p.Answer, text.Safef("%s", v.Raw), path, text.Remedies(
 						"store the letters in that column, if the code compares replies with it",
