@@ -64,9 +64,12 @@ func (r reporter) forSource(key keyPrefix) *reporter {
 	return &r
 }
 
+// isEarlierRun reports whether s resumes a run of an earlier release. A new run may choose such a split too, but has min_kept.
+func (s Settings) isEarlierRun() bool { return s.hasStoredSplit() && s.MinKept == 0 }
+
 // forNewRuns returns the reporter for a check that a stored run's release may have lacked. It only warns that run, which thus resumes.
 func (r reporter) forNewRuns(s Settings) *reporter {
-	if s.hasStoredSplit() {
+	if s.isEarlierRun() {
 		r.refusals = nil
 	}
 	return &r

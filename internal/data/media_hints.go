@@ -198,7 +198,6 @@ func (r columnReport) reportMediaHints(a *columnAudit) {
 	report := func(t tally, fault string, remedies ...string) {
 		t.report(r.gateIfCommon(AllowUnusedData, t.rows, total), "warning: "+fault, of, "to correct that"+text.Remedies(remedies...))
 	}
-	report(h.blank, "a question about an image or a video is asked without one", "fill in the empty cells", "remove those rows")
 	report(h.otherRate, "a column gives another frame rate than the one at which the frames are timed",
 		"set data.videos.fps to the rate of the frames", `give each video as an object, such as {"video": "frames/a", "sample_fps": 1}`)
 	report(h.interleaved, "frames with different names, such as img_1 and flow_1, are read as one video",

@@ -135,6 +135,7 @@ func TestRowsThatMisdescribeTheirMediaStopTheRun(t *testing.T) {
 			for name, content := range files {
 				writeBeside(t, s, name, content)
 			}
+			s.HoldoutHash = HoldoutHashFull // which a new run may choose
 			s.Images.Coordinates, s.Images.MaxTokens, s.MinKept, s.SequenceLength = c.unit, 9, 0.95, 256
 			_, err := Open(t.Context(), s, o)
 			if c.want == "" {
@@ -142,10 +143,14 @@ func TestRowsThatMisdescribeTheirMediaStopTheRun(t *testing.T) {
 			} else {
 				wantError(t, err, c.want)
 			}
+			if c.name == "blank cell" {
+				_, err = PrepareHeldOut(t.Context(), s, o.Tokenizer, nil)
+				wantError(t, err, c.want)
+			}
 			if strings.Contains(c.rows, "image_digest") { // no release wrote that
 				return
 			}
-			s.HoldoutHash, s.MinKept = HoldoutHashInput, 0 // a run of an earlier release resumes
+			s.MinKept = 0 // a run of an earlier release resumes
 			_, err = Open(t.Context(), s, o)
 			must(t, err)
 		})

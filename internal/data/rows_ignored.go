@@ -121,10 +121,16 @@ func areTwoSentences(items []gjson.Result) bool {
 	return len(items) == 2 && !slices.ContainsFunc(items, func(v gjson.Result) bool { return len(strings.Fields(v.Str)) < minWords })
 }
 
-// reportHints stops at a training file whose hints hold for all of it.
+// reportHints stops at a training file whose hints hold for all of it, and at any file with empty cells of media.
 func (r columnReport) reportHints(f file, a *columnAudit) {
 	const minRows = 10
-	if f.validation || r.settings.Holdout == holdOutAll || !r.settings.checksFiles() || a.rows < minRows {
+	if !r.settings.checksFiles() || a.rows < minRows {
+		return
+	}
+	a.hints.media.blank.report(r.gateIfCommon(AllowUnusedData, a.hints.media.blank.rows, a.rows),
+		"warning: a question about an image or a video is asked without one", text.Count(a.rows, "row"),
+		"to correct that"+text.Remedies("fill in the empty cells", "remove those rows"))
+	if f.validation || r.settings.Holdout == holdOutAll {
 		return
 	}
 	r.reportMediaHints(a)

@@ -151,7 +151,7 @@ func (r columnReport) checkSegments(f *file) error {
 		`to read the segment, give each video as an object, such as {"video": "a.mp4", "video_start": 1, "video_end": 2}`,
 		"set data.template.prompt to this, with your columns in place of video, start, end and question: " + segmentTemplate,
 	}
-	if r.settings.Allows(AllowUnusedData) || r.settings.hasStoredSplit() || 10*a.segments < a.rows {
+	if r.settings.Allows(AllowUnusedData) || r.settings.isEarlierRun() || 10*a.segments < a.rows {
 		r.logOnce("", "warning: %s%s", problem, text.Remedies(remedies...))
 		return nil
 	}

@@ -137,6 +137,7 @@ func TestPairsWithPromptInTheirOnlyOtherColumn(t *testing.T) {
 		`"query": "Is town %d far away?", ` + answers:                                                           true,
 		`"context": [{"role": "user", "content": "Is town %d far away?"}], ` + answers:                          true,
 		`"context": "Is town %[1]d far away?", "topic": "The way to town number %[1]d", ` + answers:             false,
+		`"context": "Is town 0 far away?", "id": %d, ` + answers:                                                false, // a category
 		`"reason": "Is town %d far away?", ` + answers:                                                          false,
 		`"context": "Is town %d far away?", "chosen": "` + transcript + `A", "rejected": "` + transcript + `B"`: false,
 	} {

@@ -48,19 +48,22 @@ func (t *Table) PromptOf(column string) []string {
 // LonePairPrompt returns the column with the prompt of pairs in which n finds none, or "". It must be their only other text.
 // Answers that are whole chats, or that start alike, have their own prompt.
 func (t *Table) LonePairPrompt(n Names) string {
+	const maxPairsPerPrompt = 10
 	const maxCommonStart = 20 // bytes; "\n\nHuman: Hi\n\nAssistant:" has more
 	unread := t.Audit(n).Unread
 	if n.Prompt != nil || n.Rejected == "" || len(unread) != 1 || !slices.Contains([]string{"context", "query", "problem"}, unread[0]) {
 		return ""
 	}
-	alike := 0
+	alike, distinct := 0, map[string]bool{}
 	for _, row := range t.sample {
+		distinct[Get(row, unread[0]).Raw] = true
 		chosen, rejected := Get(row, n.Answer()), Get(row, n.Rejected)
 		if chosen.Type == gjson.String && len(chosen.Str) > maxCommonStart && strings.HasPrefix(rejected.Str, chosen.Str[:maxCommonStart]) {
 			alike++
 		}
 	}
-	if 2*alike >= len(t.sample) || t.HoldsWholeChats(n.Answer()) {
+	isCategory := maxPairsPerPrompt*len(distinct) < len(t.sample)
+	if isCategory || 2*alike >= len(t.sample) || t.HoldsWholeChats(n.Answer()) {
 		return ""
 	}
 	return unread[0]

@@ -75,7 +75,9 @@ func NewRow(request, answer string) Row {
 	return Row{words: slices.Compact(words), answer: hashAnswer(answer)}
 }
 
-func hashAnswer(answer string) uint32 { return crc32.ChecksumIEEE([]byte(strings.TrimSpace(answer))) }
+func hashAnswer(answer string) uint32 {
+	return crc32.ChecksumIEEE([]byte(strings.ToLower(strings.TrimSpace(answer))))
+}
 
 // IsZero reports whether r has no word and no image.
 func (r Row) IsZero() bool { return r.words == nil && r.images == nil }

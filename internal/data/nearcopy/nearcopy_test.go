@@ -35,7 +35,7 @@ func TestFilledTemplatesAreNoCopies(t *testing.T) {
 		for i := range c.sentences {
 			words := random.Perm(1000)[:8]
 			for n := range 12 {
-				row := NewRow(c.vary(words, (n+i)%12), fmt.Sprint(i%3))
+				row := NewRow(c.vary(words, (n+i)%12), fmt.Sprint([]string{"Class", "class"}[min(n/2, 1)], i%3))
 				if n < 2 {
 					evaluated = append(evaluated, row)
 				} else {
