@@ -236,7 +236,8 @@ const keyResults = `[data.rows,data.truncated_rows,figures.steps,figures.baselin
 func (j *keyJob) train(changes []string) keyOutcome {
 	name := fmt.Sprint("run-", j.runs.Add(1))
 	changes = append(slices.Clone(changes), "run.name="+name)
-	if _, failure := j.command([]string{"train", "run.yaml"}, changes); failure != "" {
+	const ruined = "the exported weights are probably damaged" // a random model's run may end so, with all its results
+	if _, failure := j.command([]string{"train", "run.yaml"}, changes); failure != "" && !strings.Contains(failure, ruined) {
 		return keyOutcome{failure: failure}
 	}
 	var seen strings.Builder

@@ -218,7 +218,7 @@ var keyTrials = map[string]keyTrial{
 	"train.task.answer_pattern": changes("(.)$", withTask),
 	"train.task.max_new_tokens": changes("3", withTask, "model=untrained"),
 	"train.task.think":          changes("true", withTask, "NO_THINKING"),
-	"train.task.held_out":       changes("true", "train.task.limit=4"),
+	"train.task.held_out":       changes("true", "train.task.held_out=false"), // which short answers would derive
 	"train.task.answer_marker":  changes("last_number", withTask, "train.task.answer_marker=none"),
 	"train.task.aliases":        changes("true", withTask),
 
