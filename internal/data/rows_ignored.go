@@ -13,6 +13,8 @@ import (
 	"github.com/gofsdp/gofsdp/internal/data/chat"
 	"github.com/gofsdp/gofsdp/internal/data/columns"
 	"github.com/gofsdp/gofsdp/internal/data/imageref"
+	"github.com/gofsdp/gofsdp/internal/data/pixels"
+	"github.com/gofsdp/gofsdp/internal/data/videofile"
 )
 
 // This file has the ignored parts of rows without which a run would learn another task.
@@ -97,7 +99,7 @@ func (h *rowHints) addCopy(name string) {
 }
 
 // expectsMedia reports whether a user's message has a field of images, or a tag at an end or at the start of a line, as after an
-// instruction. A tag elsewhere may be a word, as in a question about HTML, and one that is closed is XML.
+// instruction. A tag elsewhere may be a word, as in a question about HTML, and one that is closed is XML, unless it holds a file's name.
 func expectsMedia(m chat.Message) bool {
 	content := strings.TrimSpace(m.Content)
 	isAtEdge := func(tag string) bool { return strings.HasPrefix(content, tag) || strings.HasSuffix(content, tag) }
@@ -107,7 +109,9 @@ func expectsMedia(m chat.Message) bool {
 		element = imageref.HTMLImage.FindString(content)
 	}
 	hasTag := func(tag string) bool {
-		return (isAtEdge(tag) || strings.Contains(content, "\n"+tag)) && !strings.Contains(content, "</"+tag[1:])
+		inner, _, isClosed := strings.Cut(content, "</"+tag[1:])
+		isXML := isClosed && !pixels.HasExtension(inner) && !videofile.HasExtension(inner)
+		return !isXML && (isAtEdge(tag) || strings.Contains(content, "\n"+tag))
 	}
 	return m.Role == chat.User && (hasTag(chat.ImageTag) || hasTag(chat.VideoTag) || element != "" && isAtEdge(element) ||
 		slices.ContainsFunc(m.Extra, hasImages))
