@@ -101,7 +101,7 @@ func TestResumeRejectsChanges(t *testing.T) {
 	_, err := Train(t.Context(), cfg, Options{})
 	wantError(t, err, exit.Usage, `^train.lr: "0.5" differs .*; train.steps: "4" differs from "3"`)
 	cfg.Run.Checkpoint.AllowChanges = "train.lr, train.steps"
-	writeFile(t, filepath.Join(inputs, "src", "new.go"), "more text")
+	writeFile(t, filepath.Join(inputs, "src", "1.go"), "more text")
 	_, err = Train(t.Context(), cfg, Options{})
 	wantError(t, err, exit.Usage, `^data.path: the dataset`)
 	if readFile(t, dir, "run.json") != before {
