@@ -64,6 +64,7 @@ func (r *tinyJob) compareChat(name, export string) {
 	if err != nil {
 		r.t.Fatalf("generate --chat: %v\n%s", err, all)
 	}
+	out = string([]rune(out)) // run.json has U+FFFD for each invalid byte
 	reply, want := strings.TrimRight(strings.TrimSuffix(out, "\n"), "\uFFFD"), sample.Tuned.Text
 	startsEqually := reply != "" && strings.HasPrefix(want, reply) || sample.Tuned.FinishReason != "stop" && strings.HasPrefix(reply, want)
 	isRounded := name == "job" && (r.computesRounded() || r.roundsExport())
